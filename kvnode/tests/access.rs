@@ -83,6 +83,8 @@ impl World {
             .node
             .identify(USER, Credentials { certificate: Some("user".to_owned()), ..Credentials::default() })
             .expect("nobody is refused yet");
+        let invented = Credentials { token: Some(AccessToken("invented".to_owned()).hash()), ..Credentials::default() };
+        assert!(world.node.identify(ClientId(3), invented).is_err(), "also before the first admin is in the log");
         let add = Op::User(UserOp::Add { name: "user" });
         let is_added = |replies: Vec<(ClientId, u64, Reply)>| replies.iter().any(|(.., reply)| matches!(reply, Reply::Written(_)));
         while !is_added(world.write(ADMIN, &add)) {
@@ -261,6 +263,15 @@ fn a_scan_goes_on_only_with_the_role_that_it_needs() {
     world.write(ADMIN, &Op::User(UserOp::Revoke { name, role, prefix }));
     let next = world.ask(USER, Request::ScanNext { scan: page.scan });
     assert!(matches!(next[..], [(.., Reply::Refused { denied: true, .. })]), "{next:?}");
+}
+
+#[test]
+fn a_refusal_does_not_name_the_keys_of_another_users_lease() {
+    let mut world = World::new();
+    world.write(ADMIN, &Op::PutLeased { key: b"secret", expect: None, lease: NewLease::Ttl { ttl_ms: 60_000 }, value: b"" });
+    let lease = world.node.state().get(b"secret").and_then(|value| value.lease).expect("it has one").lease;
+    let replies = world.write(USER, &Op::Lease(LeaseOp::Keep { lease }));
+    assert!(matches!(&replies[..], [(.., Reply::Refused { denied: true, message })] if !message.contains("secret")), "{replies:?}");
 }
 
 proptest! {

@@ -72,6 +72,15 @@ impl Member {
 
     /// The leader of a formed cluster.
     fn leader() -> Member {
+        let mut member = Member::elected();
+        let (term, match_index) = (member.node.raft().term(), member.node.raft().log().last_index());
+        member.both_send(&Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } });
+        assert!(member.node.raft().is_leader() && member.node.status().formed);
+        member
+    }
+
+    /// A leader that has committed nothing yet.
+    fn elected() -> Member {
         let mut member = Member::new();
         while member.node.raft().role() == raft::RoleName::Follower {
             member.tick(1);
@@ -80,9 +89,6 @@ impl Member {
         let term = member.node.raft().term().next();
         member.both_send(&Message::PreVoteReply { term, vote_granted: true });
         member.both_send(&Message::RequestVoteReply { term, vote_granted: true });
-        let match_index = member.node.raft().log().last_index();
-        member.both_send(&Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } });
-        assert!(member.node.raft().is_leader() && member.node.status().formed);
         member
     }
 
@@ -133,6 +139,25 @@ fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
     member.node.peer_frame(NodeId(2), PeerFrame::Raft { message, entries: &entries }, 30_000_000).expect("a good append");
     member.node.tick(3_000, 30_002_000);
     assert_eq!(member.node.replica.clock.now_ms(), 1_002, "leases would end 30 s early if this node led now");
+}
+
+#[test]
+fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
+    let Member { mut node, .. } = Member::elected();
+    node.state.users.apply(&wire::UserOp::Add { name: "ann" });
+    let call = wire::CallId { session: wire::SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+    let mut command = Vec::new();
+    wire::encode_write(&call, &wire::Op::Delete { key: b"k" }, &mut command);
+    node.request(ClientId(1), 1, wire::Request::Write { command: &command }, 0);
+    assert_eq!(node.requests.take_replies()[0].1, Reply::Busy { reason: wire::BusyReason::Uncommitted });
+}
+
+#[test]
+fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
+    let Member { mut node, .. } = Member::new();
+    node.replica.config.identity.node = NodeId(900);
+    node.request(ClientId(1), 1, wire::Request::GetStale { key: b"k" }, 0);
+    assert!(matches!(node.next_answer(|_| usize::MAX), Some((_, Reply::NotLeader { .. }))));
 }
 
 #[test]

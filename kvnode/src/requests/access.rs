@@ -4,13 +4,14 @@
 use data::Disk;
 use raft::EntryId;
 use wire::command::Command;
-use wire::{BusyReason, LeaseId, LeaseOp, NewLease, Op, Refused, RefusedReason, Reply, Role, User, UserOp, Written};
+use wire::{BusyReason, LeaseId, LeaseOp, NewLease, Op, Refused, RefusedReason, Reply, Role, TokenHash, User, UserOp, Written};
 
 use crate::node::Node;
 use crate::requests::audit::{Author, Operation};
 use crate::requests::identities::{Credentials, Identity};
 use crate::requests::reads::{Range, ReadQuery};
 use crate::requests::request_id::ClientId;
+use crate::state::users::FIRST_ADMIN;
 
 /// Longer keys are cut in messages.
 const KEY_SHOWN_MAX: usize = 100;
@@ -21,18 +22,23 @@ const ADMIN_LEVEL: u16 = 2;
 /// A client that is no user.
 static NOBODY: User = User { name: String::new(), token: None, grants: Vec::new() };
 
-/// The role that a user does not have, and the beginning of the keys.
-struct Missing(Role, Vec<u8>);
+/// What a user lacks.
+enum Missing {
+    /// A role, for the keys that begin like this.
+    Role(Role, Vec<u8>),
+    /// The role to write something that belongs to this lease. The user may not know its name.
+    Lease(LeaseId),
+}
 
 type Check = Result<(), Missing>;
 
 fn need(user: &User, role: Role, key: &[u8]) -> Check {
-    if user.may(role, key) { Ok(()) } else { Err(Missing(role, key.to_vec())) }
+    if user.may(role, key) { Ok(()) } else { Err(Missing::Role(role, key.to_vec())) }
 }
 
 fn need_range(user: &User, range: &Range) -> Check {
     let is_allowed = user.may_in_range(Role::Read, &range.from, range.to.as_deref());
-    if is_allowed { Ok(()) } else { Err(Missing(Role::Read, range.from.to_vec())) }
+    if is_allowed { Ok(()) } else { Err(Missing::Role(Role::Read, range.from.to_vec())) }
 }
 
 impl<D: Disk> Node<D> {
@@ -41,9 +47,10 @@ impl<D: Disk> Node<D> {
         let Credentials { certificate, token, from } = credentials;
         let name = match &token {
             None => certificate,
+            Some(token) if self.awaited_admin().is_some_and(|admin| admin.matches(token)) => Some(FIRST_ADMIN.to_owned()),
             Some(token) => self.state.users.with_token(token).map(|user| user.name.clone()),
         };
-        if name.is_none() && token.is_some() && self.state.users.are_enforced() {
+        if name.is_none() && token.is_some() && self.is_restricted() {
             let message = "no user has this token. An admin can make a new one: kvcli user token NAME".to_owned();
             return Err(Refused { reason: RefusedReason::NoUser, message });
         }
@@ -98,11 +105,19 @@ impl<D: Disk> Node<D> {
 
     fn deny(&self, client: ClientId, check: impl FnOnce(&User) -> Check) -> Option<Reply> {
         let user = self.user(client);
-        let Err(Missing(role, key)) = check(user) else { return None };
+        let missing = check(user).err()?;
         if !self.state.users.are_enforced() {
             let message = "the first admin is added as soon as all members are up and support level 2".to_owned();
             return Some(Reply::Unavailable { message });
         }
+        let (role, key) = match missing {
+            Missing::Role(role, key) => (role, key),
+            Missing::Lease(lease) => {
+                let message =
+                    format!("lease {} has keys or locks that this client may not write. Use another: kvcli lease grant TTL", lease.0);
+                return Some(Reply::Refused { message, denied: true });
+            }
+        };
         let name = &user.name;
         let verb = if role == Role::Admin { "administer" } else { role.name() };
         let keys = match &key[..] {
@@ -119,6 +134,9 @@ impl<D: Disk> Node<D> {
 
     /// The reply if this read is not allowed.
     pub(super) fn deny_read(&self, client: ClientId, wanted: &ReadQuery) -> Option<Reply> {
+        if self.is_before_own_entry() {
+            return Some(self.not_leader());
+        }
         if !self.is_restricted() {
             return None;
         }
@@ -133,6 +151,18 @@ impl<D: Disk> Node<D> {
         })
     }
 
+    /// Whether this is a new member that has not applied the entry that added it. Its state may be older than the first admin.
+    fn is_before_own_entry(&self) -> bool {
+        let me = self.replica.id();
+        self.state.last_applied().index.0 < me.0 && !self.state.members.contains(me)
+    }
+
+    /// Whether this is a new leader with an entry ahead that may make one of the users the first admin.
+    fn may_get_admin(&self) -> bool {
+        let raft = &self.replica.raft;
+        !self.state.users.is_empty() && raft.is_leader() && self.state.last_applied().term != raft.term()
+    }
+
     pub(super) fn may(&self, client: ClientId, role: Role, key: &[u8]) -> bool {
         !self.is_restricted() || self.user(client).may(role, key)
     }
@@ -143,7 +173,7 @@ impl<D: Disk> Node<D> {
 
     /// The reply if the client may not do this to the cluster itself.
     pub(super) fn deny_operator(&mut self, client: ClientId, operation: impl FnOnce() -> Operation) -> Option<Reply> {
-        if !self.is_restricted() {
+        if !self.is_restricted() && !self.may_get_admin() {
             return None;
         }
         let denied = self.deny_at_leader(client, |user| need(user, Role::Admin, b""))?;
@@ -156,7 +186,7 @@ impl<D: Disk> Node<D> {
     /// The reply if this write is not allowed.
     pub(super) fn deny_write(&self, client: ClientId, op: &Op<'_>) -> Option<Reply> {
         match op {
-            _ if self.is_restricted() => self.deny_at_leader(client, |user| self.check_write(user, op)),
+            _ if self.is_restricted() || self.may_get_admin() => self.deny_at_leader(client, |user| self.check_write(user, op)),
             // From then on only admins can change users.
             Op::User(UserOp::Grant { name, role: Role::Admin, prefix: b"" }) if !self.can_be_known(client, name) => {
                 let message = format!("nobody can act as {name} yet. First run: kvcli user token {name}");
@@ -226,12 +256,17 @@ impl<D: Disk> Node<D> {
     /// Who uses a lease can end it, and so delete all that belongs to it.
     fn check_lease(&self, user: &User, lease: LeaseId) -> Check {
         let prefixes: Vec<&[u8]> = user.grants.iter().filter(|grant| Role::Write <= grant.role).map(|grant| &grant.prefix[..]).collect();
-        self.state.keyspace.outside_of(lease, &prefixes).map_or(Ok(()), |key| Err(Missing(Role::Write, key)))
+        self.state.keyspace.outside_of(lease, &prefixes).map_or(Ok(()), |_| Err(Missing::Lease(lease)))
+    }
+
+    /// The token of `kvnode init --admin-token-file`, until there is an admin.
+    fn awaited_admin(&self) -> Option<TokenHash> {
+        self.replica.config.first_admin.filter(|_| !self.state.users.are_enforced())
     }
 
     /// Logs the admin whom `kvnode init --admin-token-file` has named, as soon as the level allows it.
     pub(crate) fn add_first_admin(&mut self) {
-        let Some(token) = self.replica.config.first_admin.filter(|_| !self.state.users.are_enforced()) else { return };
+        let Some(token) = self.awaited_admin() else { return };
         let raft = &self.replica.raft;
         let is_idle = raft.log().last_index() == self.state.last_applied().index;
         if raft.is_leader() && is_idle && ADMIN_LEVEL <= self.state.level.level {

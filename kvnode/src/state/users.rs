@@ -9,7 +9,7 @@ use wire::{Grant, Role, TokenHash, User, UserError, UserOp, WriteOutcome};
 use crate::state::hash::mix;
 
 /// The user that `kvnode init --admin-token-file` makes.
-const FIRST_ADMIN: &str = "admin";
+pub(crate) const FIRST_ADMIN: &str = "admin";
 
 /// Users change rarely and are few, so everything about them is computed anew after each change.
 #[derive(Default)]
@@ -25,6 +25,10 @@ impl Users {
     /// Whether roles count: as long as nobody is an admin of all keys, nobody could give any.
     pub(crate) fn are_enforced(&self) -> bool {
         self.admin_count > 0
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.is_empty()
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&User> {
