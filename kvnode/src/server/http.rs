@@ -17,7 +17,7 @@ use std::time::Instant;
 use wire::{CallId, SessionId};
 
 use super::Server;
-use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ReadStatus};
+use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
 use super::stream::{Stream, StreamEnd};
@@ -72,14 +72,22 @@ impl Server {
         let (from, token) = ((&stream.socket, *remote), exchange.token.take());
         let takes_tokens = node.takes_tokens();
         let is_for_all = matches!(task, Some(Task::Respond(_) | Task::Ask(Ask::IsReady)));
+        let mut refusal = None;
         if task.is_some() && !is_for_all {
             let identify = |credentials| node.identify(client_id(key), credentials);
             match error_limits.check(from, token.as_ref(), takes_tokens, now, identify) {
                 Ok(()) => connection.greeting_slot = None,
                 Err(refused) => {
-                    task = Some(Task::Respond(Response::text("401 Unauthorized", refused.message).with("WWW-Authenticate: Bearer")));
+                    task =
+                        Some(Task::Respond(Response::text("401 Unauthorized", refused.message.clone()).with("WWW-Authenticate: Bearer")));
+                    refusal = Some((*remote, CloseReason::Refuse(refused)));
                 }
             }
+        }
+        // A client that has not shown who it is gets one response, and its handshake counts as a failed greeting.
+        if task.is_some() && connection.greeting_slot.is_some() && stream.socket.is_encrypted() && stream.socket.common_name().is_none() {
+            exchange.closes = true;
+            error_limits.greetings[ListenerKind::Client as usize].add(remote.ip(), now);
         }
         let (is_whole, received) = (task.is_some(), stream.received);
         *paused = is_whole; // the next request waits until the response is sent
@@ -89,6 +97,9 @@ impl Server {
         if let Some(task) = task {
             *next_session = SessionId(next_session.0.wrapping_add(1));
             self.carry_out(key, task, received);
+        }
+        if let Some((remote, reason)) = refusal {
+            self.log_closed(remote, &reason, now);
         }
         self.network.update_usage(key);
         self.network.mark_unsent(key);

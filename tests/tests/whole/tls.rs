@@ -85,7 +85,8 @@ impl Secure {
 
     fn kvcli(&self, args: &[&str]) -> Ran {
         let mut command = kvcli_command(["--endpoints", &self.cluster.endpoints()]);
-        command.args(self.files("client-alice")).args(args);
+        let files = [("KVCLI_TLS_CA", "ca.crt"), ("KVCLI_TLS_CERT", "client-alice.crt"), ("KVCLI_TLS_KEY", "client-alice.key")];
+        command.envs(files.map(|(variable, file)| (variable, self.certs.join(file)))).args(args);
         Ran::run(command, b"")
     }
 
@@ -259,7 +260,13 @@ fn http_wants_a_certificate_and_leads_to_the_leader_with_tls() {
         }
         assert_eq!(curl(number, "readyz", &["--fail"]).expect_code(0).stdout, b"ready\n", "a probe has no certificate");
     }
+    for path in ["livez", "kv/a"] {
+        let response = String::from_utf8(curl(0, path, &["--include"]).stdout).expect("text");
+        assert!(response.contains("Connection: close"), "a stranger cannot keep a connection: {response}");
+    }
     let metrics = String::from_utf8(curl(0, "metrics", &with).expect_code(0).stdout).expect("text");
+    let refused = metrics.lines().find_map(|line| line.strip_prefix("kvnode_refused_connections_total ")?.parse().ok());
+    assert!(refused >= Some(4), "one without TLS, and three without a user: {refused:?}");
     let status: serde_json::Value = serde_json::from_slice(&secure.kvcli(&["status", "-o", "json"]).expect_code(0).stdout).expect("json");
     let expiry = status["nodes"][0]["certificate_until_s"].as_u64().expect("a time");
     assert!(metrics.contains(&format!("kvnode_certificate_expiry_timestamp_seconds {expiry}\n")), "{expiry} in {metrics}");
