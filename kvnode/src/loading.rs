@@ -10,10 +10,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use tls::Socket;
 use wire::{Refused, RefusedReason};
 
 use crate::notify;
-use crate::server::Response;
+use crate::server::{Certificates, Response};
 
 /// If a node starts faster than this, its first clients just wait: a refusal would delay them longer.
 const QUIET_MS: u16 = 200;
@@ -33,14 +34,20 @@ pub(crate) struct Loading {
 }
 
 impl Loading {
-    /// The listening sockets for clients and for HTTP, in non-blocking mode. Those with TLS get no reason: their connections just end.
-    pub(crate) fn begin(clients: &impl AsFd, http: Option<&impl AsFd>, name: &str, has_tls: bool) -> io::Result<Loading> {
+    /// The listening sockets for clients and for HTTP, in non-blocking mode. With TLS only HTTP gets a reason: other connections just end.
+    pub(crate) fn begin(
+        clients: &impl AsFd,
+        http: Option<&impl AsFd>,
+        name: &str,
+        certificates: Option<Certificates>,
+    ) -> io::Result<Loading> {
         let copy = |socket: BorrowedFd<'_>| socket.try_clone_to_owned().map(TcpListener::from);
         let (clients, http) = (copy(clients.as_fd())?, http.map(|http| copy(http.as_fd())).transpose()?);
         let (end, ended) = UnixStream::pair()?;
         let message = format!("{name} is loading its data");
-        let thread =
-            thread::Builder::new().name("loading".to_owned()).spawn(move || refuse(&clients, http.as_ref(), &ended, &message, has_tls))?;
+        let thread = thread::Builder::new()
+            .name("loading".to_owned())
+            .spawn(move || refuse(&clients, http.as_ref(), &ended, &message, certificates.as_ref()))?;
         Ok(Loading { end: Some(end), thread: Some(thread) })
     }
 }
@@ -54,9 +61,9 @@ impl Drop for Loading {
     }
 }
 
-fn refuse(clients: &TcpListener, http: Option<&TcpListener>, ended: &UnixStream, message: &str, has_tls: bool) {
+fn refuse(clients: &TcpListener, http: Option<&TcpListener>, ended: &UnixStream, message: &str, certificates: Option<&Certificates>) {
     let mut refusal = Vec::new();
-    if !has_tls {
+    if certificates.is_none() {
         wire::encode_refused(&Refused { reason: RefusedReason::Loading, message: message.to_owned() }, &mut refusal);
     }
     let mut held: VecDeque<TcpStream> = VecDeque::new();
@@ -80,10 +87,12 @@ fn refuse(clients: &TcpListener, http: Option<&TcpListener>, ended: &UnixStream,
         };
         match listener.accept() {
             Ok((mut client, _)) => {
-                let answer = if is_http && !has_tls { &response(&mut client, message) } else { &refusal };
-                // One small frame always fits into the kernel's empty buffer, unless the connection is broken.
-                let _ =
-                    client.set_nonblocking(true).and_then(|()| client.write_all(answer)).and_then(|()| client.shutdown(Shutdown::Write));
+                // A short answer always fits into the kernel's empty buffer, unless the connection is broken.
+                let _ = client.set_nonblocking(true).and_then(|()| match is_http {
+                    true => respond(&client, certificates, message),
+                    false => client.write_all(&refusal),
+                });
+                let _ = client.shutdown(Shutdown::Write);
                 held.push_back(client);
                 if held.len() > HELD_MAX {
                     held.pop_front();
@@ -96,14 +105,27 @@ fn refuse(clients: &TcpListener, http: Option<&TcpListener>, ended: &UnixStream,
 }
 
 /// A node that loads its data must not be restarted: then it would begin again.
-fn response(client: &mut TcpStream, message: &str) -> Vec<u8> {
-    let mut request = [0; 64];
-    let _ = client.set_read_timeout(Some(REQUEST_MAX)).and_then(|()| client.read(&mut request)); // without a request it gets a refusal
+fn respond(client: &TcpStream, certificates: Option<&Certificates>, message: &str) -> io::Result<()> {
+    let mut socket = certificates.map_or(Ok(Socket::Plain(client)), |certificates| certificates.accept(client, true))?;
+    let (mut request, mut len, began) = ([0; "HEAD /livez ".len()], 0, Instant::now());
+    // Without a request it gets a refusal.
+    while len < request.len()
+        && let Some(left) = REQUEST_MAX.checked_sub(began.elapsed())
+    {
+        match socket.read(&mut request[len..]) {
+            Ok(0) => break,
+            Ok(count) => len += count,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                poll(&mut [PollFd::new(client.as_fd(), PollFlags::POLLIN)], PollTimeout::try_from(left).unwrap_or(PollTimeout::ZERO))?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
     let is_livez = request.split(|byte| *byte == b' ').nth(1) == Some(b"/livez");
     let response = Response::text(if is_livez { "200 OK" } else { "503 Service Unavailable" }, message);
     let mut out = Vec::new();
     response.with("Retry-After: 1").write(!request.starts_with(b"HEAD "), true, &mut out);
-    out
+    socket.write_all(&out)
 }
 
 #[cfg(test)]
@@ -112,13 +134,14 @@ mod tests {
     use wire::limits::HELLO_BODY_LEN_MAX;
 
     use super::*;
+    use crate::cli::{CertsArgs, CertsCommand, Cluster};
 
     #[test]
     fn clients_are_refused_while_a_node_loads_its_data_and_accepted_afterwards() {
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
         let address = listener.local_addr().unwrap();
-        let loading = Loading::begin(&listener, Some(&http), "n1", false).unwrap();
+        let loading = Loading::begin(&listener, Some(&http), "n1", None).unwrap();
         let mut bytes = Vec::new();
         TcpStream::connect(address).unwrap().read_to_end(&mut bytes).unwrap();
         let mut frames = FrameBuffer::new(HELLO_BODY_LEN_MAX);
@@ -134,5 +157,21 @@ mod tests {
         drop(loading);
         let _client = TcpStream::connect(address).unwrap();
         assert!(listener.accept().is_ok());
+    }
+
+    #[test]
+    fn a_node_with_tls_is_alive_while_it_loads_its_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = Some(Cluster(vec![("n1".to_owned(), "127.0.0.1:1".parse().unwrap())]));
+        crate::certs::certs(&CertsCommand::Init { cluster, args: CertsArgs { certs_dir: dir.path().into() } }).unwrap();
+        let [cert, key, ca] = [(); 3].map(|()| dir.path().join("node-n1.pem"));
+        let certificates = Certificates::load(tls::Files { cert, key, ca }, "n1", false).unwrap();
+        let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+        [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
+        let _loading = Loading::begin(&listener, Some(&http), "n1", Some(certificates.clone())).unwrap();
+        let mut probe = certificates.client().connect(TcpStream::connect(http.local_addr().unwrap()).unwrap(), "n1").unwrap();
+        probe.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
+        let answer = io::read_to_string(probe).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
     }
 }

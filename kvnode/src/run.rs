@@ -163,7 +163,7 @@ pub(crate) fn start(
         tracing::warn!("--insecure: connections without TLS are accepted, and everybody who can connect can read and write everything");
     }
 
-    let loading = Loading::begin(&listeners[0].socket, listeners.get(2).map(|http| &http.socket), &identity.name, certificates.is_some())
+    let loading = Loading::begin(&listeners[0].socket, listeners.get(2).map(|http| &http.socket), &identity.name, certificates.clone())
         .or_exit(Exit::Io, || "cannot start a thread")?;
     let disk = open_disk(dir)?;
     match disk.restrict() {

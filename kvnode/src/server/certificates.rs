@@ -18,6 +18,7 @@ use crate::notify;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The certificate, key and CAs of this node.
+#[derive(Clone)]
 pub(crate) struct Certificates {
     files: Files,
     /// Of this node.
@@ -45,11 +46,17 @@ impl Certificates {
     }
 
     /// Logs if others will refuse the certificate, or soon.
-    fn load(files: Files, name: &str, or_plain: bool) -> Result<Certificates, FileError> {
+    pub(crate) fn load(files: Files, name: &str, or_plain: bool) -> Result<Certificates, FileError> {
         let versions = versions(&files);
         let (node, warnings) = tls::Node::load(&files, name)?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(Certificates { files, name: name.to_owned(), node, read: Instant::now(), versions, or_plain })
+    }
+
+    /// `from_anyone`: the other side needs no certificate.
+    pub(crate) fn accept<S>(&self, socket: S, from_anyone: bool) -> io::Result<Socket<S>> {
+        let socket = if from_anyone { self.node.accept_anyone(socket)? } else { self.node.accept(socket)? };
+        Ok(if self.or_plain { socket.or_plain() } else { socket })
     }
 
     pub(crate) fn client(&self) -> &tls::Client {
@@ -66,11 +73,7 @@ impl Server {
     /// Clients may show a token instead of a certificate, if there can be one. Over HTTP everybody may ask how the node is.
     pub(super) fn accepted(&self, socket: TcpStream, listener: Token) -> io::Result<Socket<TcpStream>> {
         let Some(certificates) = &self.certificates else { return Ok(Socket::Plain(socket)) };
-        let socket = match listener == HTTP_LISTENER || listener == CLIENT_LISTENER && self.node.takes_tokens() {
-            true => certificates.node.accept_anyone(socket)?,
-            false => certificates.node.accept(socket)?,
-        };
-        Ok(if certificates.or_plain { socket.or_plain() } else { socket })
+        certificates.accept(socket, listener == HTTP_LISTENER || listener == CLIENT_LISTENER && self.node.takes_tokens())
     }
 
     /// The certificate of the other side must name the member that this connection is for.
