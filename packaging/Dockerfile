@@ -19,7 +19,7 @@ USER 10001:10001
 VOLUME /data
 ENV KVNODE_DATA_DIR=/data/node KVNODE_LISTEN_CLIENT=0.0.0.0:7117 KVNODE_TLS=/node.pem KVCLI_TLS=/node.pem
 EXPOSE 7117 7217
-# Any answer will do: a container is not ill because other nodes are.
-HEALTHCHECK --start-period=5m CMD ["/usr/bin/kvcli", "scan", "--stale", "--limit", "1"]
+# Any answer will do: a container is not ill because other nodes are. This command needs no role.
+HEALTHCHECK --start-period=5m CMD ["/usr/bin/kvcli", "member", "list"]
 ENTRYPOINT ["/usr/bin/kvnode"]
 CMD ["run"]

@@ -176,7 +176,11 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let node = words("ENTRYPOINT ");
     let init = [&node[..], &["init", "--name", "n1", "--cluster", &member].map(str::to_owned)].concat();
     std::fs::create_dir(&data).expect("the volume");
-    Ran::run(command(&init), b"").expect_code(0);
+    let mut init = command(&init);
+    init.arg("--admin-token-file").arg(dir.path().join("token")); // then the node's own certificate may read no key
+    Ran::run(init, b"").expect_code(0);
+    let is_healthy = || command(&words("HEALTHCHECK --start-period=5m CMD "));
+    Ran::run(is_healthy(), b"").expect_code(3);
     let check = [&node[..], &["config", "check"].map(str::to_owned)].concat();
     let client_addr = format!("{address}:{}", place::CLIENT_PORT);
     let mut check = command(&check);
@@ -188,7 +192,7 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     run.stdout(Stdio::null()).stderr(Stdio::null());
     let mut node = process::spawn(run).expect("it starts");
     wait_for("it is healthy", tests::wait::WAIT_MAX, || {
-        let ran = Ran::run(command(&words("HEALTHCHECK --start-period=5m CMD ")), b"");
+        let ran = Ran::run(is_healthy(), b"");
         if ran.code == 0 { Ok(()) } else { Err(ran) }
     });
     process::signal(&node, Signal::SIGTERM);
