@@ -1,7 +1,7 @@
 //! `kvcli doctor`: what is wrong with a cluster, or soon will be, and what to do about it. The problems of members are those of `status`.
 
 use std::io::Write as _;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use clerk::overview::{Problem, Row};
 use clerk::{Clerk, Overview, Reason, Verdict};
@@ -12,6 +12,7 @@ use wire::{NodeStatus, RefusedReason};
 use crate::calls::{self, Interrupts};
 use crate::cli::Mode;
 use crate::escape::escape;
+use crate::expiry;
 use crate::failure::{Failure, plainly};
 use crate::members::start_line;
 use crate::output::{document, say, size};
@@ -128,22 +129,13 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
 fn warnings(overview: &Overview) -> Vec<Finding> {
     let nodes: Vec<&NodeStatus> = overview.rows.iter().filter(|row| row.member.is_some()).filter_map(Row::status).collect();
     let mut findings: Vec<Finding> = nodes.iter().flat_map(|node| disk_and_memory(node, Some(node.id) == overview.leader)).collect();
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    findings.extend(nodes.iter().filter_map(|node| certificate(node, now_s)));
+    findings.extend(nodes.iter().filter_map(|node| certificate(node)));
     findings.extend(differences(&nodes));
     findings
 }
 
-/// From 30 days before the certificate of a node expires.
-fn certificate(node: &NodeStatus, now_s: u64) -> Option<Finding> {
-    const DAY_S: u64 = 24 * 60 * 60;
-    let until_s = node.setup?.certificate_until_s?;
-    let left_days = until_s.saturating_sub(now_s) / DAY_S;
-    let finding = match until_s <= now_s {
-        true => "others refuse its certificate; its log says why".to_owned(),
-        false if left_days < 30 => format!("its certificate expires in {left_days} days"),
-        false => return None,
-    };
+fn certificate(node: &NodeStatus) -> Option<Finding> {
+    let finding = expiry::warning(node)?;
     let renew = format!("renew it where the CA is kept: kvnode certs node {} HOST", node.name);
     Some(Finding::of(&node.name, finding, &[&renew, "copy the new file to its machine: the node uses it at once"]))
 }
@@ -252,6 +244,8 @@ fn deviation(first: &Reading, last: &Reading) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{SystemTime, UNIX_EPOCH};
+
     use wire::RoleName;
 
     use super::*;

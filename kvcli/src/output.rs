@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::bench::{BenchArgs, BenchOp, Report};
 use clap::builder::styling::AnsiColor;
+use clerk::overview::Row;
 use clerk::{Item, Overview, Reading, Verdict, WriteOutcome, Written};
 use raft::Index;
 use serde::Serialize;
@@ -12,6 +13,7 @@ use wire::NodeStatus;
 
 use crate::cli::Mode;
 use crate::escape::escape;
+use crate::expiry;
 use crate::failure::Failure;
 use crate::json;
 use crate::terminal::Terminal;
@@ -222,10 +224,10 @@ pub(crate) fn overview(out: &mut impl Write, mode: Mode, terminal: Terminal, ove
             let headline = escape(overview.headline().as_bytes());
             let (verdict, rest) = headline.split_at(overview.verdict.name().len());
             writeln!(out, "{}{rest}", terminal.paint(colour, verdict))?;
-            overview
-                .problems()
-                .try_for_each(|problem| writeln!(out, "{}", terminal.paint(AnsiColor::Yellow, &escape(problem.as_bytes()))))?;
-            if overview.verdict != Verdict::Healthy {
+            let expiring = |row: &Row| Some(format!("{}: {}", row.name(), expiry::warning(row.status()?)?));
+            let problems: Vec<String> = overview.problems().chain(overview.rows.iter().filter_map(expiring)).collect();
+            problems.iter().try_for_each(|problem| writeln!(out, "{}", terminal.paint(AnsiColor::Yellow, &escape(problem.as_bytes()))))?;
+            if overview.verdict != Verdict::Healthy || !problems.is_empty() {
                 writeln!(out, "what to do: kvcli doctor")?;
             }
             writeln!(out)?;
@@ -561,5 +563,14 @@ pub(crate) mod tests {
         for text in [table, plain, json] {
             assert!(!text.contains('\x1b'), "{text:?}");
         }
+    }
+
+    #[test]
+    fn status_warns_of_an_expired_certificate() {
+        let mut third = status(3, RoleName::Follower, Some(2));
+        third.setup =
+            Some(wire::status::NodeSetup { disk_free_bytes: None, election_us: 1, heartbeat_us: 1, certificate_until_s: Some(1) });
+        let [table, ..] = shown(|out, mode| overview(out, mode, SCREEN, &seen(Ok(third.clone()))));
+        assert!(table.contains("n3: others refuse its certificate; its log says why\nwhat to do: kvcli doctor\n"), "{table}");
     }
 }
