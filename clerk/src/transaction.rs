@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use wire::{Condition, KeyWrite, OwnedTransaction, Value, WriteOutcome};
+use wire::{Condition, KeyWrite, OwnedTransaction, RejectedReason, Value, WriteOutcome};
 
 use crate::answer::Answer;
 use crate::ask::Ask;
@@ -163,7 +163,11 @@ fn is_unchanged(keys: &mut dyn Keys, read: &Read) -> Result<bool, ClerkError> {
     if read.len() <= 1 {
         return Ok(true);
     }
-    let versions = keys.versions(read.keys().cloned().collect())?;
+    let versions = match keys.versions(read.keys().cloned().collect()) {
+        // The values do not fit into one reply. Checks need none of them, but an entry in the log.
+        Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => return keys.commit(checked(read, &Writes::new())),
+        versions => versions?,
+    };
     Ok(read.iter().all(|(key, value)| versions.get(key).copied() == value.as_ref().map(|(version, _)| *version)))
 }
 
@@ -177,4 +181,32 @@ fn checked(read: &Read, written: &Writes) -> OwnedTransaction {
         transaction.write(value.as_ref().map_or(KeyWrite::Delete { key }, |value| KeyWrite::Put { key, value }));
     }
     transaction
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Another client is always faster.
+    struct Contended;
+
+    impl Keys for Contended {
+        fn read(&mut self, _: Vec<u8>) -> Result<Option<Value>, ClerkError> {
+            Ok(None)
+        }
+
+        fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<BTreeMap<Vec<u8>, u64>, ClerkError> {
+            Ok(keys.into_iter().zip(1..).collect())
+        }
+
+        fn commit(&mut self, _: OwnedTransaction) -> Result<bool, ClerkError> {
+            Ok(false)
+        }
+    }
+
+    #[test]
+    fn a_transaction_that_always_conflicts_pauses_and_ends_with_its_timeout() {
+        let result = run_until_done(&mut Contended, Duration::from_millis(50), |keys| keys.get("k").map(|_| keys.delete("k")));
+        assert!(matches!(result, Err(ClerkError::Conflict { attempts: 1..30 })), "{result:?}");
+    }
 }

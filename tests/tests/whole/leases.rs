@@ -83,6 +83,8 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
     let found = json(&cluster, &["get", "web/1"]);
     assert_eq!(found["lease"], id.0.get());
     assert!((1..=3_600_000).contains(&found["remaining_ms"].as_u64().expect("a number")), "{found}");
+    let scanned = json(&cluster, &["scan", "web/1"]).to_string();
+    assert!(scanned.contains("\"remaining_ms\":3"), "{scanned}");
     let listed = json(&cluster, &["lease", "list"]);
     let listed: Vec<[u64; 2]> =
         listed.as_array().expect("a list").iter().map(|lease| [&lease["ttl_ms"], &lease["keys"]].map(|n| n.as_u64().unwrap())).collect();

@@ -87,3 +87,15 @@ fn a_transaction_of_the_command_line_is_done_or_says_which_check_failed() {
     assert_eq!(String::from_utf8_lossy(&ran.stdout), "alice\t10\nbob s\t1 2\n");
     assert!(ran.stderr.contains("no such key: carol"), "{ran}");
 }
+
+#[test]
+fn a_transaction_may_read_more_than_fits_into_one_reply() {
+    let cluster = Cluster::start(1);
+    let (mut clerk, names) = (cluster.clerk(), ["a", "b", "c"]);
+    for name in names {
+        clerk.put(name, vec![0; 800_000]).expect("it serves");
+    }
+    let len: Result<usize, clerk::ClerkError> =
+        clerk.transaction(|keys| names.iter().map(|name| Ok(keys.get(*name)?.unwrap_or_default().len())).sum());
+    assert_eq!(len.expect("nothing changes"), 2_400_000);
+}
