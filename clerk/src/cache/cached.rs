@@ -157,9 +157,9 @@ impl Cached {
     /// Reads a range of keys. From memory, if all keys with the prefix were read before, and fit.
     pub fn scan(&self, range: Range) -> Result<Listing, ClerkError> {
         self.memory.set_used();
-        let is_within =
-            self.has(&range.from) && range.to.as_ref().is_some_and(|to| *to <= Range::prefix(&self.prefix[..]).to.unwrap_or_default());
-        if is_within
+        let ends_within = wire::prefix_end(&self.prefix).is_none_or(|end| range.to.as_ref().is_some_and(|to| *to <= end));
+        if self.has(&range.from)
+            && ends_within
             && range.limit.is_none()
             && !range.keys_only
             && let Some((position, items)) = self.memory.scan(&range.from, range.to.as_deref(), now_us)
@@ -307,7 +307,7 @@ impl Thread {
     fn run(mut self) {
         // Set when nobody uses the cache any more: the claim has so long to end.
         let mut until = None;
-        while until.is_none_or(|until| !(self.calls.is_empty() && self.upkeep.has_ended()) && since_boot() < until) {
+        loop {
             let _ = self.wake.read(); // it has no other content than that it is readable
             loop {
                 match self.received.try_recv() {
@@ -323,6 +323,9 @@ impl Thread {
             while let Some((job, ask, timeout_us)) = self.upkeep.next(now_us()) {
                 let call = self.clerk.submit(ask, Duration::from_micros(timeout_us));
                 self.calls.insert(call, PendingCall::Job(job));
+            }
+            if until.is_some_and(|until| self.calls.is_empty() && self.upkeep.has_ended() || until <= since_boot()) {
+                return;
             }
             let is_unwanted = self.upkeep.is_unwanted();
             if is_unwanted && !self.was_unwanted {

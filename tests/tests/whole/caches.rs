@@ -315,3 +315,15 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
     let [certain, possible] = [sums[0].0 + sums[1].0, sums[0].1 + sums[1].1];
     assert!((certain..=possible).contains(&sum), "{sum} of {certain} to {possible}");
 }
+
+#[test]
+fn a_cache_of_all_keys_scans_from_memory() {
+    let cluster = Cluster::start(1);
+    cluster.clerk().put("k", "v").expect("it serves");
+    let cached = cluster.clerk().cached("", CacheOptions::default()).expect("threads can be started");
+    wait_until("a scan comes from memory", WAIT_MAX, || {
+        let misses = cached.misses();
+        assert_eq!(cached.scan(Range::default()).expect("it serves").items.len(), 1);
+        cached.misses() == misses
+    });
+}
