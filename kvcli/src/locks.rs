@@ -127,7 +127,7 @@ fn run_command(clerk: &mut Clerk, lock: &mut Lock, words: &[OsString], settings:
     let [term_left, kill_left] = [TERM_LEFT, KILL_LEFT].map(|part| lock.ttl().mul_f64(part));
     let (mut is_lost, mut is_told) = (false, false);
     let code = loop {
-        if let Some(code) = group.ended().context("cannot wait for the command").map_err(Failure::Local)? {
+        if let Some(code) = group.ended(|| kill_left < lock.left()).context("cannot wait for the command").map_err(Failure::Local)? {
             break code;
         }
         if let Some(signal) = received(signals) {

@@ -37,8 +37,8 @@ impl Group {
         let _ = killpg(self.first, signal); // it may have ended
     }
 
-    /// Once the first process has ended: its exit code, as a shell reports it.
-    pub(super) fn ended(&self) -> nix::Result<Option<u8>> {
+    /// Once the first process has ended: its exit code, as a shell reports it. After Ctrl-Z it continues only if `may_continue` says so.
+    pub(super) fn ended(&self, may_continue: impl FnOnce() -> bool) -> nix::Result<Option<u8>> {
         let code = match waitpid(self.first, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED))? {
             WaitStatus::Exited(_, code) => code,
             WaitStatus::Signaled(_, signal, _) => 128 + signal as i32,
@@ -46,6 +46,9 @@ impl Group {
             WaitStatus::Stopped(..) if self.has_terminal => {
                 tcsetpgrp(io::stdin(), getpgrp())?;
                 raise(Signal::SIGSTOP)?;
+                if !may_continue() {
+                    self.send(Signal::SIGKILL);
+                }
                 self.lend_terminal();
                 return Ok(None);
             }
@@ -57,6 +60,10 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
+        // After an error of ours the command still runs, and its lock is released next.
+        if waitpid(self.first, Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive) {
+            self.send(Signal::SIGKILL);
+        }
         if self.has_terminal {
             let _ = tcsetpgrp(io::stdin(), getpgrp()); // it may be gone
         }
