@@ -26,6 +26,10 @@ pub(crate) struct Cache {
     rate_permille: u64,
     /// How far its clock has jumped ahead, like that of a machine that was suspended.
     ahead_us: u64,
+    /// The thread that keeps the memory up to date stands still until then, while others read.
+    pub(crate) paused_until_us: u64,
+    /// Outcomes that it has not seen because of that.
+    unseen: Vec<(Job, Result<Answer, ClerkError>)>,
     due_us: Option<u64>,
     buffer: Buffer,
 }
@@ -53,7 +57,19 @@ impl Cache {
         let is_exclusive = prefix == OWNED && rng.u32(0..4) > 0;
         let upkeep = Upkeep::new(prefix.to_vec(), !is_exclusive, [300_000, 1_000_000, 3_000_000][rng.usize(0..3)], BYTES_MAX);
         let (jobs, writes, buffer) = (BTreeMap::new(), BTreeMap::new(), Buffer::default());
-        Cache { prefix, upkeep, jobs, writes, rate_permille, ahead_us: 0, due_us: None, is_exclusive, buffer }
+        Cache {
+            prefix,
+            upkeep,
+            jobs,
+            writes,
+            rate_permille,
+            ahead_us: 0,
+            paused_until_us: 0,
+            unseen: Vec::new(),
+            due_us: None,
+            is_exclusive,
+            buffer,
+        }
     }
 
     /// The time on the clerk's clock.
@@ -67,6 +83,12 @@ impl Cache {
 
     /// Makes the calls that are needed now. Returns when to do so again, if that has changed.
     pub(crate) fn keep_up(&mut self, now_us: u64, core: &mut Core) -> Option<u64> {
+        if now_us < self.paused_until_us {
+            return None;
+        }
+        for (job, outcome) in std::mem::take(&mut self.unseen) {
+            self.upkeep.finished(self.clock_us(now_us), job, &outcome);
+        }
         if self.upkeep.is_unwanted()
             && self.writes.is_empty()
             && (self.buffer.written.is_empty() || self.upkeep.token() != Some(self.buffer.token))
@@ -139,7 +161,10 @@ impl Cache {
             self.upkeep.has_written(token, &keys, written);
         }
         let Some(job) = self.jobs.remove(&call) else { return false };
-        self.upkeep.finished(self.clock_us(now_us), job, outcome);
+        match outcome {
+            Ok(answer) if now_us < self.paused_until_us => self.unseen.push((job, Ok(answer.clone()))),
+            _ => self.upkeep.finished(self.clock_us(now_us), job, outcome),
+        }
         true
     }
 

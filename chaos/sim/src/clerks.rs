@@ -388,9 +388,15 @@ impl World {
             && rng.u32(0..4) == 0
         {
             let us = rng.u64(0..4_000_000);
-            cache.jump_ahead(us);
-            tell!(self, "the clock of c{number} jumps ahead by {us} us");
-            self.pump(number);
+            if rng.bool() {
+                cache.jump_ahead(us);
+                tell!(self, "the clock of c{number} jumps ahead by {us} us");
+                self.pump(number);
+            } else {
+                cache.paused_until_us = self.now_us + us;
+                tell!(self, "the cache of c{number} pauses for {us} us");
+                self.after(us, Event::Clerks(Due::Cache { clerk: number }));
+            }
             return self.next_clerk_fault();
         }
         match rng.u32(0..7) {

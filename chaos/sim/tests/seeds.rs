@@ -164,6 +164,7 @@ fn reads_from_memory_are_never_out_of_date_under_random_faults() {
     let reports: Vec<Report> = (first..first + 60).map(|seed| run(&Plan::draw(seed, 3, Profile::Caches))).collect();
     let cached = sum(&reports, |r| r.cached_reads);
     assert!(cached > 1_000, "inconclusive: {cached} reads");
+    assert!(sum(&reports, |r| r.buffered_writes) > 0, "inconclusive: nothing was buffered");
 }
 
 /// The only assumption about clocks: that of a client is at most 5 % slower than that of any node.
