@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{cargo, labs, read, shell, test, tidy};
+use crate::{bench, cargo, labs, read, shell, test, tidy};
 
 pub(crate) fn run(options: &test::Options) -> Result<()> {
     lint()?;
@@ -15,6 +15,7 @@ pub(crate) fn lint() -> Result<()> {
     labs::check()?;
     rust_version()?;
     shell::run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
+    bench::lint()?;
     shell::run(cargo().args(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
 }
 

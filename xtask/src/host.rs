@@ -107,7 +107,7 @@ impl Host {
             return self;
         }
         let packages = packages.join(" ");
-        let line = format!("apt-get update && apt-get install -y --no-install-recommends {packages}");
+        let line = install_line(&packages);
         println!("missing packages: {packages}");
         if !self.root || !(install || confirmed(&format!("install them with `{line}`?"))) {
             println!("the tests that need them will not run; install them as root with: {line}");
@@ -124,6 +124,11 @@ impl Host {
     }
 }
 
+/// The shell command that installs packages.
+pub(crate) fn install_line(packages: &str) -> String {
+    format!("apt-get update && apt-get install -y --no-install-recommends {packages}")
+}
+
 /// Asks the user on the terminal. Without a terminal the answer is no.
 fn confirmed(question: &str) -> bool {
     let (stdin, mut stdout) = (std::io::stdin(), std::io::stdout());
@@ -136,7 +141,7 @@ fn confirmed(question: &str) -> bool {
 }
 
 /// Whether a program is in `PATH`, or in the directories for root's programs.
-fn installed(program: &str) -> bool {
+pub(crate) fn installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).any(|dir| dir.join(program).is_file())
 }

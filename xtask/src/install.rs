@@ -7,6 +7,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::shell;
 
+pub(crate) const PACKAGES: &[&str] = &["-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "pages"];
+
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let prefix = match args {
         [] => default_prefix()?,
@@ -14,7 +16,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
         _ => bail!("usage: cargo xtask install [--prefix DIR]"),
     };
     // As in packages: these take a few minutes longer to build than `--release`, and write about a tenth more per second.
-    shell::run(crate::cargo().args(["build", "--profile", "dist", "-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "pages"]))?;
+    shell::run(crate::cargo().args(["build", "--profile", "dist"]).args(PACKAGES))?;
     let built = crate::target_dir().join("dist");
     let bin = prefix.join("bin");
     std::fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;

@@ -1,0 +1,147 @@
+//! A cluster of etcd, and its protocol: gRPC. The messages are those of etcd's `rpc.proto`, with only the fields that we use.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use prost::Message;
+use tempfile::TempDir;
+use tokio::net::TcpStream;
+
+use crate::load::{Call, Figures, Load, Plan};
+use crate::point::{Operation, Point};
+use crate::process::{Process, free_addresses, wait_for};
+
+/// A byte that says "not compressed", and the length of the message.
+const GRPC_HEADER_LEN: usize = 5;
+/// Large enough that flow control never delays a reply.
+const WINDOW_BYTES: u32 = 16 << 20;
+/// etcd keeps every old value, and its default quota would stop a run with large ones.
+const QUOTA_BYTES: u64 = 8 << 30;
+
+type Channel = h2::client::SendRequest<Bytes>;
+
+pub(crate) struct Etcd {
+    addresses: Vec<String>,
+    _processes: Vec<Process>,
+    _dir: TempDir,
+}
+
+impl Etcd {
+    pub(crate) fn start() -> Result<Etcd> {
+        let (dir, mut addresses) = (TempDir::with_prefix("bench-etcd-")?, free_addresses(6)?);
+        let peers = addresses.split_off(3);
+        let members = peers.iter().enumerate().map(|(at, peer)| format!("n{at}=http://{peer}")).collect::<Vec<_>>().join(",");
+        let mut processes = Vec::new();
+        for (at, (client, peer)) in addresses.iter().zip(&peers).enumerate() {
+            let args = format!(
+                "--name n{at} --initial-cluster {members} --quota-backend-bytes {QUOTA_BYTES} --logger zap --log-level error
+                --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer}
+                --listen-client-urls http://{client} --advertise-client-urls http://{client}"
+            );
+            processes.push(Process::start("etcd", &args, &dir.path().join(format!("n{at}")))?);
+        }
+        Ok(Etcd { addresses, _processes: processes, _dir: dir })
+    }
+
+    pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
+        let leader = wait_for(async || self.leader().await).await.context("etcd is not ready")?;
+        let mut channels = Vec::new();
+        for _ in 0..point.connections {
+            channels.extend(std::iter::repeat_n(connect(leader).await?, point.depth));
+        }
+        Load::run(point, plan, channels, client).await
+    }
+
+    async fn leader(&self) -> Result<&str> {
+        let mut leader = None;
+        for address in &self.addresses {
+            let status: StatusResponse = request(&connect(address).await?, "Maintenance/Status", ()).await?;
+            if status.header.member_id == status.leader {
+                leader = Some(address.as_str());
+            }
+        }
+        leader.context("no leader")
+    }
+}
+
+async fn connect(address: &str) -> Result<Channel> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    let (channel, connection) =
+        h2::client::Builder::new().initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES).handshake(stream).await?;
+    tokio::task::spawn_local(connection);
+    Ok(channel)
+}
+
+async fn client(mut channel: Channel, load: Rc<Load>) -> Result<()> {
+    let mut now = Instant::now();
+    while let Some(call) = load.next_call(now) {
+        channel = channel.ready().await?; // a broken connection ends this client
+        let (sent, outcome) = (now, execute(&channel, load.point.operation, &call).await);
+        now = Instant::now();
+        load.answered(sent, now, outcome);
+    }
+    Ok(())
+}
+
+async fn execute(channel: &Channel, operation: Operation, call: &Call<'_>) -> Result<()> {
+    let put = |which| PutRequest { key: call.key(which).into(), value: call.value.into() };
+    match operation {
+        Operation::Put => request(channel, "KV/Put", put(0)).await?,
+        Operation::Get => {
+            let response: RangeResponse = request(channel, "KV/Range", RangeRequest { key: call.key(0).into() }).await?;
+            ensure!(response.count == 1, "no value");
+        }
+        Operation::Transaction => {
+            let compare = [0, 1].map(|which| Compare { result: GREATER, key: call.key(which).into(), version: 0 }).into();
+            let success = [0, 1].map(|which| RequestOp { request_put: put(which) }).into();
+            let response: TxnResponse = request(channel, "KV/Txn", TxnRequest { compare, success }).await?;
+            ensure!(response.succeeded, "a check failed");
+        }
+    }
+    Ok(())
+}
+
+async fn request<R: Message + Default>(channel: &Channel, method: &str, message: impl Message) -> Result<R> {
+    let mut bytes = Vec::with_capacity(GRPC_HEADER_LEN + message.encoded_len());
+    bytes.push(0);
+    bytes.extend(u32::try_from(message.encoded_len())?.to_be_bytes());
+    message.encode(&mut bytes)?;
+    let head = http::Request::post(format!("http://localhost/etcdserverpb.{method}"));
+    let head = head.header("content-type", "application/grpc").header("te", "trailers").body(())?;
+    let (response, mut stream) = channel.clone().ready().await?.send_request(head, false)?;
+    stream.send_data(bytes.into(), true)?;
+
+    let (head, mut body) = response.await?.into_parts();
+    let mut bytes = Vec::new();
+    while let Some(chunk) = body.data().await.transpose()? {
+        body.flow_control().release_capacity(chunk.len())?;
+        bytes.extend_from_slice(&chunk);
+    }
+    let trailers = body.trailers().await?.unwrap_or(head.headers);
+    ensure!(trailers.get("grpc-status").is_some_and(|status| status == "0"), "{trailers:?}");
+    Ok(R::decode(bytes.get(GRPC_HEADER_LEN..).context("no message")?)?)
+}
+
+/// A `result` of `Compare`. A key exists if its version is greater than 0.
+const GREATER: i32 = 1;
+
+macro_rules! messages {
+    ($($name:ident { $($field:ident: $type:ty = $encoding:tt),* })*) => {
+        $(#[derive(Message)] struct $name { $(#[prost $encoding] $field: $type),* })*
+    };
+}
+
+messages! {
+    PutRequest { key: Vec<u8> = (bytes, tag = 1), value: Vec<u8> = (bytes, tag = 2) }
+    RangeRequest { key: Vec<u8> = (bytes, tag = 1) }
+    RangeResponse { count: i64 = (int64, tag = 4) }
+    Compare { result: i32 = (int32, tag = 1), key: Vec<u8> = (bytes, tag = 3), version: i64 = (int64, required, tag = 4) }
+    RequestOp { request_put: PutRequest = (message, required, tag = 2) }
+    TxnRequest { compare: Vec<Compare> = (message, repeated, tag = 1), success: Vec<RequestOp> = (message, repeated, tag = 2) }
+    TxnResponse { succeeded: bool = (bool, tag = 2) }
+    ResponseHeader { member_id: u64 = (uint64, tag = 2) }
+    StatusResponse { header: ResponseHeader = (message, required, tag = 1), leader: u64 = (uint64, tag = 4) }
+}

@@ -1,0 +1,135 @@
+//! A cluster of kvraft, and its protocol. It uses `wire`, not `clerk`: the generator shares the processor with the nodes, so it must be cheap.
+
+use std::cell::RefCell;
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use nodes::Node;
+use tempfile::TempDir;
+use wire::{CallId, Condition, FrameBuffer, Hello, KeyWrite, NodeStatus, Op, OwnedTransaction, Reply, Request};
+use wire::{RoleName, SessionId, WriteOutcome, Written};
+
+use crate::load::{Call, Figures, Load, Plan};
+use crate::pipeline::{self, Connection, Protocol};
+use crate::point::{Operation, Point};
+use crate::process::{free_addresses, wait_for};
+
+pub(crate) struct Kvraft {
+    pub(crate) nodes: Vec<Node>,
+    session_ids: RefCell<fastrand::Rng>,
+    _dir: TempDir,
+}
+
+impl Kvraft {
+    pub(crate) fn start(programs: &Path, count: usize, configure: impl Fn(&mut Node)) -> Result<Kvraft> {
+        let (kvnode, dir) = (programs.join("kvnode"), TempDir::with_prefix("bench-kvraft-")?);
+        let node =
+            |(pair, number): (&[String], u32)| Node::new(&kvnode, dir.path(), &format!("n{number}"), pair[0].clone(), pair[1].clone());
+        let mut nodes: Vec<Node> = free_addresses(2 * count)?.chunks(2).zip(1..).map(node).collect();
+        let members: Vec<String> = nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
+        for node in &mut nodes {
+            let init = node.init_command(&members.join(",")).output();
+            let init = init.with_context(|| format!("cannot run {}", kvnode.display()))?;
+            ensure!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
+            configure(node);
+            node.start(node.run_command(), nodes::spawn)?;
+        }
+        Ok(Kvraft { nodes, session_ids: RefCell::new(fastrand::Rng::with_seed(1)), _dir: dir })
+    }
+
+    pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
+        let leader = self.leader().await?;
+        let mut connections = Vec::new();
+        for _ in 0..point.connections {
+            let session = SessionId(self.session_ids.borrow_mut().u128(..));
+            let first_call = CallId { session, birth_index: leader.applied_index, seq: 1, first_unanswered: 1 };
+            connections.push((connect(&leader.client_addr).await?, Session { first_call, command: Vec::new() }));
+        }
+        Load::run(point, plan, connections, pipeline::client).await
+    }
+
+    /// Waits for a leader that serves. Fails if any node is down, because the others would be faster without it.
+    pub(crate) async fn leader(&self) -> Result<NodeStatus> {
+        wait_for(async || {
+            let mut all = Vec::new();
+            for node in &self.nodes {
+                all.push(status(&node.client_addr).await.with_context(|| format!("{} does not answer:{}", node.name, node.log_end(5)))?);
+            }
+            all.into_iter().find(|status| status.role == RoleName::Leader && status.formed).context("kvraft has no leader")
+        })
+        .await
+    }
+
+    /// The most resident memory that any node has had.
+    pub(crate) fn resident_mib_max(&self) -> Result<u64> {
+        self.nodes.iter().filter_map(Node::pid).try_fold(0, |max, pid| {
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+            let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).context("a node has ended")?;
+            Ok(u64::max(max, kib.parse::<u64>()? >> 10))
+        })
+    }
+}
+
+async fn connect(address: &str) -> Result<Connection> {
+    let mut connection = Connection::open(address).await?;
+    wire::encode_hello(&Hello::Client { cluster_id: None, token: None }, &mut connection.output);
+    loop {
+        connection.exchange().await?;
+        if let Some(frame) = connection.input.next()? {
+            wire::decode_welcome(frame)?.map_err(|refused| anyhow!("{refused:?}"))?;
+            return Ok(connection);
+        }
+    }
+}
+
+async fn status(address: &str) -> Result<NodeStatus> {
+    let mut connection = connect(address).await?;
+    wire::encode_request(1, &Request::Status, &mut connection.output);
+    loop {
+        connection.exchange().await?;
+        match connection.input.next()?.map(wire::decode_reply).transpose()? {
+            Some((_, Reply::Status(status))) => return Ok(*status),
+            Some((_, other)) => bail!("{other:?}"),
+            None => {}
+        }
+    }
+}
+
+struct Session {
+    first_call: CallId,
+    /// Memory for encoding a write.
+    command: Vec<u8>,
+}
+
+impl Protocol for Session {
+    fn encode(&mut self, operation: Operation, call: &Call<'_>, id: u64, first_unanswered: u64, out: &mut Vec<u8>) {
+        let (key, value) = (&call.key(0), call.value);
+        let mut transaction = OwnedTransaction::default();
+        let op = match operation {
+            Operation::Get => return wire::encode_request(id, &Request::Get { key }, out),
+            Operation::Put => Op::Put { key, value },
+            Operation::Transaction => {
+                for key in [key, &call.key(1)] {
+                    transaction.check(key, Condition::Present);
+                    transaction.write(KeyWrite::Put { key, value });
+                }
+                Op::Transaction(transaction.borrow())
+            }
+        };
+        self.command.clear();
+        wire::encode_write(&CallId { seq: id, first_unanswered, ..self.first_call }, &op, &mut self.command);
+        wire::encode_request(id, &Request::Write { command: &self.command }, out);
+    }
+
+    fn decode(&mut self, input: &mut FrameBuffer) -> Result<Option<(u64, Result<()>)>> {
+        let Some(frame) = input.next()? else { return Ok(None) };
+        // `decode_reply` would copy the value. This is `Reply::Value` (2), its position, and `Some` (1): see docs/PROTOCOL.md.
+        if let Some((id, [2, _, _, _, _, _, _, _, _, 1, ..])) = frame.body.split_first_chunk() {
+            return Ok(Some((u64::from_le_bytes(*id), Ok(()))));
+        }
+        Ok(Some(match wire::decode_reply(frame)? {
+            (id, Reply::Written(Written { outcome: WriteOutcome::Done | WriteOutcome::Committed, .. })) => (id, Ok(())),
+            (id, other) => (id, Err(anyhow!("{other:?}"))),
+        }))
+    }
+}

@@ -1,0 +1,149 @@
+//! The calls of one run, and their figures. The loop is closed: a client makes its next call when one is answered.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Error, Result, anyhow, ensure};
+use hdrhistogram::Histogram;
+use tokio::task::JoinSet;
+
+use crate::point::Point;
+
+/// A run ends if no call is answered for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Values are slices of the same random bytes, at this many different offsets.
+const VALUE_OFFSETS: usize = 4096;
+
+pub(crate) enum Plan {
+    /// Random keys for this long, after a warm-up.
+    Seconds(f64),
+    /// One call for each number, with the keys in order.
+    Calls(Range<u32>),
+}
+
+pub(crate) struct Call<'a> {
+    number: u32,
+    keys: u32,
+    pub(crate) value: &'a [u8],
+}
+
+impl Call<'_> {
+    /// Its first key (0), or the second of a transaction (1). `format!` would allocate.
+    pub(crate) fn key(&self, which: u32) -> [u8; 12] {
+        let (mut key, mut number) = (*b"key/00000000", (self.number + which) % self.keys);
+        for digit in key[4..].iter_mut().rev() {
+            *digit += (number % 10) as u8;
+            number /= 10;
+        }
+        key
+    }
+}
+
+pub(crate) struct Figures {
+    pub(crate) per_second: f64,
+    pub(crate) latency_us: Histogram<u64>,
+    pub(crate) errors: u64,
+}
+
+/// What the clients of a run share.
+pub(crate) struct Load {
+    pub(crate) point: Point,
+    plan: RefCell<Plan>,
+    random_bytes: Vec<u8>,
+    /// When answers count. Empty for `Plan::Calls`.
+    window: Range<Instant>,
+    latency_us: RefCell<Histogram<u64>>,
+    last_answer: Cell<Instant>,
+    done: Cell<u64>,
+    errors: Cell<u64>,
+}
+
+impl Load {
+    /// Runs `client` for each of `connections`, until all have ended.
+    pub(crate) async fn run<C, F>(point: Point, plan: Plan, connections: Vec<C>, client: fn(C, Rc<Load>) -> F) -> Result<Figures>
+    where
+        F: Future<Output = Result<()>> + 'static,
+    {
+        fastrand::seed(1);
+        let length = if let Plan::Seconds(seconds) = plan { Duration::try_from_secs_f64(seconds)? } else { Duration::ZERO };
+        let start = Instant::now() + length / 4;
+        let load = Rc::new(Load {
+            point,
+            plan: RefCell::new(plan),
+            random_bytes: (0..point.value_len + VALUE_OFFSETS).map(|_| fastrand::u8(..)).collect(),
+            window: start..start + length,
+            latency_us: RefCell::new(Histogram::new_with_max(600_000_000, 3)?),
+            last_answer: Cell::new(start),
+            done: Cell::new(0),
+            errors: Cell::new(0),
+        });
+        let mut clients = JoinSet::new();
+        for connection in connections {
+            clients.spawn_local(client(connection, load.clone()));
+        }
+        while !clients.is_empty() {
+            if let Ok(Some(ended)) = tokio::time::timeout(Duration::from_secs(1), clients.join_next()).await {
+                ended?.unwrap_or_else(|error| load.failed(error));
+            } else if load.last_answer.get().elapsed() > SILENCE_MAX {
+                load.failed(anyhow!("no answer for {SILENCE_MAX:?}"));
+                break;
+            }
+        }
+        let (errors, latency_us) = (load.errors.get(), load.latency_us.borrow().clone());
+        ensure!(errors == 0 || !load.is_counted(), "{errors} calls failed, but all are needed");
+        Ok(Figures { per_second: load.done.get() as f64 / length.as_secs_f64(), latency_us, errors })
+    }
+
+    /// Whether the plan is a number of calls.
+    pub(crate) fn is_counted(&self) -> bool {
+        matches!(*self.plan.borrow(), Plan::Calls(_))
+    }
+
+    /// `None`: the run is over.
+    pub(crate) fn next_call(&self, now: Instant) -> Option<Call<'_>> {
+        let number = match &mut *self.plan.borrow_mut() {
+            Plan::Seconds(_) => (now < self.window.end).then(|| fastrand::u32(..self.point.keys))?,
+            Plan::Calls(numbers) => numbers.next()?,
+        };
+        Some(Call { number, keys: self.point.keys, value: &self.random_bytes[fastrand::usize(..VALUE_OFFSETS)..][..self.point.value_len] })
+    }
+
+    pub(crate) fn answered(&self, sent: Instant, now: Instant, outcome: Result<()>) {
+        self.last_answer.set(now);
+        if let Err(error) = outcome {
+            self.failed(error);
+        } else if now >= self.window.start {
+            // Also after the window: otherwise a stall at its end would be missing from the latencies.
+            self.latency_us.borrow_mut().saturating_record((now - sent).as_micros() as u64);
+            self.done.update(|done| done + u64::from(now < self.window.end));
+        }
+    }
+
+    fn failed(&self, error: Error) {
+        if self.errors.replace(self.errors.get() + 1) == 0 {
+            eprintln!("first error of this run: {error:#}");
+        }
+    }
+}
+
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
+}
+
+/// The median ratio of calls per second within a round. Slow changes of the machine's speed cancel out.
+pub(crate) fn ratio(runs: &[Figures], others: &[Figures]) -> f64 {
+    median(runs.iter().zip(others).map(|(run, other)| run.per_second / other.per_second))
+}
+
+/// `calls/s (p50, p99, max)` as medians of the runs, and the sum of their errors.
+pub(crate) fn summary(runs: &[Figures]) -> String {
+    let per_second = median(runs.iter().map(|run| run.per_second));
+    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|at| median(runs.iter().map(|run| run.latency_us.value_at_quantile(at) as f64 / 1e3)));
+    let errors: u64 = runs.iter().map(|run| run.errors).sum();
+    let errors = if errors == 0 { String::new() } else { format!(", {errors} errors") };
+    format!("{per_second:.0}/s ({p50:.2}, {p99:.2}, {max:.1}){errors}")
+}

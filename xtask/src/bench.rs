@@ -1,0 +1,38 @@
+//! Builds a node and the crate `bench`, which is not in the workspace.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::{cargo, host, install, shell, target_dir};
+
+/// Builds what the arguments need, and returns the command that measures.
+pub(crate) fn build(args: &[&str]) -> Result<Command> {
+    let has = |option| args.iter().any(|arg| arg.split('=').next() == Some(option));
+    if has("--install") && !host::installed("valgrind") {
+        shell::run(Command::new("sh").args(["-c", &host::install_line("valgrind")]).env("DEBIAN_FRONTEND", "noninteractive"))?;
+    }
+    shell::run(bench_cargo("build").arg("--release"))?;
+    let mut bench = Command::new(target_dir().join("bench/release/bench"));
+    if !["--programs", "--help", "-h"].into_iter().any(has) {
+        // The packages decide the features of dependencies. With those of `simulate` or `install`, their builds are reused.
+        let (profile, packages) =
+            if has("--guard") { ("release", &["-p", "kvnode", "-p", "chaos"][..]) } else { ("dist", install::PACKAGES) };
+        shell::run(cargo().args(["build", "--profile", profile, "--bin", "kvnode"]).args(packages))?;
+        bench.arg("--programs").arg(target_dir().join(profile));
+    }
+    bench.args(args.iter().filter(|arg| **arg != "--install"));
+    bench.env("RUST_LIB_BACKTRACE", "0"); // a backtrace for each failed call would slow down the generator
+    Ok(bench)
+}
+
+pub(crate) fn lint() -> Result<()> {
+    shell::run(bench_cargo("fmt").arg("--check"))?;
+    shell::run(bench_cargo("clippy").args(["--release", "--", "-D", "warnings"]))
+}
+
+fn bench_cargo(job: &str) -> Command {
+    let mut command = cargo();
+    command.args([job, "--manifest-path", "bench/Cargo.toml"]).env("CARGO_TARGET_DIR", target_dir().join("bench"));
+    command
+}
