@@ -67,12 +67,10 @@ impl Requests {
             Change::Write(call, result) => Some((call, reply_to(result))),
             _ => None,
         };
-        for (request, reply) in self.writes.applied(applied.entry.index, written) {
-            match reply {
-                Reply::Busy { .. } => self.cached.refused(request, payload(entry)),
-                reply => self.replies.push((request, reply)),
-            }
-        }
+        self.writes.applied(applied.entry.index, written, |request, reply| match reply {
+            Reply::Busy { .. } => self.cached.refused(request, payload(entry)),
+            reply => self.replies.push((request, reply)),
+        });
         self.replies.extend(self.operators.applied(applied.entry.index, matches!(applied.change, Change::Members | Change::Level)));
     }
 

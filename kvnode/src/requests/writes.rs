@@ -1,11 +1,12 @@
-//! Pending writes, by the log index of their entry.
+//! Pending writes, in the order of their entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use raft::Index;
 use wire::client::Reply;
 use wire::command::{CallId, SessionId};
 
+use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{AddressedReply, RequestId};
 
 /// Repeated calls are recognised from this length of command on. For shorter ones that would cost more than a second entry.
@@ -13,28 +14,34 @@ const LONG_COMMAND_LEN: usize = 64 << 10;
 
 #[derive(Default)]
 pub(crate) struct WaitingWrites {
-    by_index: BTreeMap<Index, (RequestId, CallId)>,
+    queue: VecDeque<WaitingWrite>,
     /// Calls with long commands. Over a slow link these take longer than the client's timeout, so clients repeat them.
     long: BTreeMap<(SessionId, u64), Index>,
-    /// The numbers of keys that transactions write, and their sum, which every write needs.
-    key_counts: BTreeMap<Index, usize>,
-    transaction_keys: usize,
     /// Requests that repeat one of these.
     joined: BTreeMap<Index, Vec<RequestId>>,
+    /// The sum over `queue`.
+    transaction_keys: usize,
+}
+
+struct WaitingWrite {
+    index: Index,
+    request: RequestId,
+    call: CallId,
+    /// The number of keys that it writes, if there are several.
+    transaction_keys: usize,
 }
 
 impl WaitingWrites {
     pub(crate) fn len(&self) -> usize {
-        self.by_index.len() + self.joined.values().map(Vec::len).sum::<usize>()
+        self.queue.len() + self.joined.values().map(Vec::len).sum::<usize>()
     }
 
     /// `request` waits for the entry at `index`, which this leader has just appended for `call`.
     pub(crate) fn wait(&mut self, index: Index, request: RequestId, call: CallId, command_len: usize, key_count: usize) {
-        self.by_index.insert(index, (request, call));
-        if key_count > 1 {
-            self.key_counts.insert(index, key_count);
-            self.transaction_keys += key_count;
-        }
+        assert!(self.queue.back().is_none_or(|last| last.index < index), "{index} is not the leader's last entry");
+        let transaction_keys = if key_count > 1 { key_count } else { 0 };
+        self.queue.push_back(WaitingWrite { index, request, call, transaction_keys });
+        self.transaction_keys += transaction_keys;
         if command_len >= LONG_COMMAND_LEN {
             self.long.insert((call.session, call.seq), index);
         }
@@ -52,11 +59,16 @@ impl WaitingWrites {
         true
     }
 
-    /// The entry at `index` was applied: returns the replies for the clients that waited for it. If a new leader has replaced the entry, their own
+    /// The entry at `index` was applied: calls `answer` for each request that waited for it. If a new leader has replaced the entry, their own
     /// writes will never take effect.
-    pub(crate) fn applied(&mut self, index: Index, written: Option<(CallId, Reply)>) -> Vec<AddressedReply> {
-        let Some((request, call)) = self.by_index.remove(&index) else { return Vec::new() };
-        self.transaction_keys -= self.key_counts.remove(&index).unwrap_or(0);
+    pub(crate) fn applied(&mut self, index: Index, written: Option<(CallId, Reply)>, mut answer: impl FnMut(RequestId, Reply)) {
+        let Some(WaitingWrite { request, call, transaction_keys, .. }) = self.queue.pop_front_if(|first| first.index == index) else {
+            return;
+        };
+        if self.queue.is_empty() {
+            self.queue.shrink_to(QUEUE_CAPACITY_KEPT);
+        }
+        self.transaction_keys -= transaction_keys;
         let reply = match written {
             Some((written, reply)) if (written.session, written.seq) == (call.session, call.seq) => reply,
             _ => Reply::Replaced,
@@ -64,14 +76,16 @@ impl WaitingWrites {
         if !self.long.is_empty() {
             self.long.retain(|_, waits_for| *waits_for != index);
         }
-        let joined = self.joined.remove(&index).unwrap_or_default();
-        std::iter::once(request).chain(joined).map(|request| (request, reply.clone())).collect()
+        for joined in self.joined.remove(&index).unwrap_or_default() {
+            answer(joined, reply.clone());
+        }
+        answer(request, reply);
     }
 
     /// This node no longer leads. All clients are told at once, not only when the next entry comes.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = AddressedReply> {
-        let WaitingWrites { by_index, joined, .. } = std::mem::take(self);
-        let first = by_index.into_values().map(|(request, _)| request);
+        let WaitingWrites { queue, joined, .. } = std::mem::take(self);
+        let first = queue.into_iter().map(|write| write.request);
         first.chain(joined.into_values().flatten()).map(|request| (request, Reply::LeadershipLost))
     }
 }
@@ -93,19 +107,25 @@ mod tests {
         Reply::Written(Written { outcome: WriteOutcome::Done, version: 1, position: Index(5) })
     }
 
+    fn applied(waiting: &mut WaitingWrites, index: Index, written: Option<(CallId, Reply)>) -> Vec<AddressedReply> {
+        let mut replies = Vec::new();
+        waiting.applied(index, written, |request, reply| replies.push((request, reply)));
+        replies
+    }
+
     #[test]
     fn a_writer_is_answered_only_for_its_own_command() {
         let mut waiting = WaitingWrites::default();
         waiting.wait(Index(5), REQUEST, call(1), 100, 1);
-        assert_eq!(waiting.applied(Index(4), Some((call(1), done()))), []);
-        assert_eq!(waiting.applied(Index(5), Some((call(1), done()))), [(REQUEST, done())]);
+        assert_eq!(applied(&mut waiting, Index(4), Some((call(1), done()))), []);
+        assert_eq!(applied(&mut waiting, Index(5), Some((call(1), done()))), [(REQUEST, done())]);
         waiting.wait(Index(6), REQUEST, call(2), 100, 1);
-        assert_eq!(waiting.applied(Index(6), Some((call(3), done()))), [(REQUEST, Reply::Replaced)]);
+        assert_eq!(applied(&mut waiting, Index(6), Some((call(3), done()))), [(REQUEST, Reply::Replaced)]);
         waiting.wait(Index(7), REQUEST, call(2), 100, 1);
-        assert_eq!(waiting.applied(Index(7), None), [(REQUEST, Reply::Replaced)], "a no-op or an announcement took its place");
+        assert_eq!(applied(&mut waiting, Index(7), None), [(REQUEST, Reply::Replaced)], "a no-op or an announcement took its place");
         waiting.wait(Index(8), REQUEST, call(3), 100, 9);
         assert_eq!(waiting.transaction_keys(), 9);
-        waiting.applied(Index(8), Some((call(3), done())));
+        applied(&mut waiting, Index(8), Some((call(3), done())));
         assert_eq!((waiting.len(), waiting.transaction_keys()), (0, 0));
     }
 }
