@@ -87,8 +87,9 @@ impl Range {
 #[derive(Default)]
 pub(crate) struct WaitingReads {
     last_read: u64,
-    unconfirmed: BTreeMap<u64, WaitingRead>,
-    confirmed: BTreeMap<(Index, u64), WaitingRead>,
+    /// Both are sorted. Reads almost always enter at the back and leave at the front.
+    unconfirmed: VecDeque<(u64, WaitingRead)>,
+    confirmed: VecDeque<(Index, WaitingRead)>,
     ready: VecDeque<WaitingRead>,
     /// Ready reads of clients without room for the reply.
     parked: BTreeMap<ClientId, Vec<WaitingRead>>,
@@ -117,7 +118,7 @@ impl WaitingReads {
     pub(crate) fn wait(&mut self, read: WaitingRead) {
         self.last_read += 1;
         self.bytes += read.wanted.bytes();
-        self.unconfirmed.insert(self.last_read, read);
+        self.unconfirmed.push_back((self.last_read, read));
     }
 
     /// Adds a read that needs no index.
@@ -128,31 +129,36 @@ impl WaitingReads {
 
     /// Raft has determined the index to read at.
     pub(crate) fn confirmed(&mut self, read: u64, index: Index) {
-        if let Some(waiting) = self.unconfirmed.remove(&read) {
-            self.confirmed.insert((index, read), waiting);
+        if let Some(waiting) = self.take_unconfirmed(read) {
+            let at = self.confirmed.iter().rposition(|(other, _)| *other <= index).map_or(0, |before| before + 1);
+            self.confirmed.insert(at, (index, waiting));
         }
     }
 
     /// Raft cannot confirm this read.
     pub(crate) fn failed(&mut self, read: u64) -> Option<RequestId> {
-        let read = self.unconfirmed.remove(&read)?;
+        let read = self.take_unconfirmed(read)?;
         self.bytes -= read.wanted.bytes();
         Some(read.request)
+    }
+
+    fn take_unconfirmed(&mut self, read: u64) -> Option<WaitingRead> {
+        let first = self.unconfirmed.pop_front_if(|(number, _)| *number == read);
+        let found = first.or_else(|| self.unconfirmed.remove(self.unconfirmed.binary_search_by_key(&read, |(number, _)| *number).ok()?));
+        found.map(|(_, waiting)| waiting)
     }
 
     /// Removes the reads that wait for an index, which this node may never apply.
     pub(crate) fn fail_confirmed(&mut self) -> impl Iterator<Item = RequestId> {
         let given_up = std::mem::take(&mut self.confirmed);
-        self.bytes -= given_up.values().map(|waiting| waiting.wanted.bytes()).sum::<usize>();
-        given_up.into_values().map(|waiting| waiting.request)
+        self.bytes -= given_up.iter().map(|(_, waiting)| waiting.wanted.bytes()).sum::<usize>();
+        given_up.into_iter().map(|(_, waiting)| waiting.request)
     }
 
     /// Everything up to `applied` is applied.
     pub(crate) fn applied(&mut self, applied: Index) {
-        while let Some(first) = self.confirmed.first_entry()
-            && first.key().0 <= applied
-        {
-            self.ready.push_back(first.remove());
+        while let Some((_, read)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+            self.ready.push_back(read);
         }
     }
 
@@ -165,6 +171,10 @@ impl WaitingReads {
         self.forget_gone();
         let Some(read) = self.ready.pop_front() else {
             self.ready.shrink_to(QUEUE_CAPACITY_KEPT);
+            if self.len() == 0 {
+                self.unconfirmed.shrink_to(QUEUE_CAPACITY_KEPT);
+                self.confirmed.shrink_to(QUEUE_CAPACITY_KEPT);
+            }
             return None;
         };
         self.bytes -= read.wanted.bytes();
@@ -203,8 +213,8 @@ impl WaitingReads {
             freed += if is_gone { read.wanted.bytes() } else { 0 };
             !is_gone
         };
-        self.unconfirmed.retain(|_, read| stays(read));
-        self.confirmed.retain(|_, read| stays(read));
+        self.unconfirmed.retain(|(_, read)| stays(read));
+        self.confirmed.retain(|(_, read)| stays(read));
         self.ready.retain(|read| stays(read));
         self.bytes -= freed;
     }
