@@ -20,8 +20,9 @@ use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 #[derive(Default)]
 pub(crate) struct Sessions {
     table: BTreeMap<SessionId, Session>,
-    /// Sessions by last activity, longest idle first. At most one session is active at each index.
-    by_activity: BTreeMap<Index, SessionId>,
+    /// Every session, with index and cluster time of some call of it. A call changes nothing here: only an eviction needs the exact order, and
+    /// `evict_longest_idle` restores it. Cluster time never falls, so all nodes evict the same sessions. At most one session is active at each index.
+    by_activity: BTreeMap<Index, (u64, SessionId)>,
     /// An unknown session born at or below this index is refused.
     horizon: Index,
     digest: u64,
@@ -100,8 +101,6 @@ impl Sessions {
         };
         self.views.before_write(&call.session, session);
         self.digest = self.digest.wrapping_sub(session_digest(call.session, session));
-        self.by_activity.remove(&session.last_active_index);
-        self.by_activity.insert(index, call.session);
         session.last_active_index = index;
         session.last_active_ms = time_ms;
         if session.first_unanswered < call.first_unanswered {
@@ -201,7 +200,7 @@ impl Sessions {
     fn open(&mut self, call: &CallId, index: Index, time_ms: u64) {
         if self.table.len() >= self.bounds.sessions_max {
             self.coverage.mark("a session is evicted for a new one");
-            self.evict_longest_idle();
+            while !self.evict_longest_idle() {}
         }
         let session =
             Session { last_active_index: index, last_active_ms: time_ms, first_unanswered: call.first_unanswered, replies: Vec::new() };
@@ -210,25 +209,32 @@ impl Sessions {
 
     fn insert(&mut self, id: SessionId, session: Session) {
         self.digest = self.digest.wrapping_add(session_digest(id, &session));
-        self.by_activity.insert(session.last_active_index, id);
+        self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
         self.table.insert(id, session);
     }
 
     fn evict_idle(&mut self, time_ms: u64) {
-        while let Some(longest_idle) = self.by_activity.first_key_value().map(|(_, id)| &self.table[id]) {
-            if time_ms.saturating_sub(longest_idle.last_active_ms) <= self.bounds.session_idle_ms_max {
+        while let Some((_, (active_ms, _))) = self.by_activity.first_key_value() {
+            if time_ms.saturating_sub(*active_ms) <= self.bounds.session_idle_ms_max {
                 return;
             }
             self.evict_longest_idle();
         }
     }
 
-    fn evict_longest_idle(&mut self) {
-        let Some((last_active_index, id)) = self.by_activity.pop_first() else { return };
+    /// Evicts the first session of `by_activity`. If that has been active since, moves it to its place instead, and returns false.
+    fn evict_longest_idle(&mut self) -> bool {
+        let (last_active_index, (_, id)) = self.by_activity.pop_first().expect("there are sessions");
+        let session = &self.table[&id];
+        if last_active_index < session.last_active_index {
+            self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
+            return false;
+        }
         let session = self.table.remove(&id).expect("both maps hold the same sessions");
         self.views.before_write(&id, &session);
         self.digest = self.digest.wrapping_sub(session_digest(id, &session));
         self.horizon = self.horizon.max(last_active_index);
+        true
     }
 }
 
