@@ -5,6 +5,7 @@
 pub(crate) mod hash; // the hash function of the digest
 pub(crate) mod history; // the latest changes of keys
 pub(crate) mod image; // conversion to and from the content of a snapshot
+pub(crate) mod key; // a key that is quick to compare
 pub(crate) mod keyspace; // keys, and what writes do to them
 pub(crate) mod leases; // leases, and which keys belong to them
 pub(crate) mod locks; // named locks, and who waits for them
@@ -22,7 +23,8 @@ use wire::{LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
 use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
-use keyspace::{Key, Keyspace, Slot};
+use key::Key;
+use keyspace::{Keyspace, Slot};
 use leases::Leases;
 use locks::Locks;
 use members::Members;

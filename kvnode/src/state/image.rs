@@ -7,7 +7,8 @@ use wire::User;
 use wire::image::{ImageHead, KeyImage, Record, decode_record};
 
 use super::State;
-use super::keyspace::{Key, Keyspace, Slot};
+use super::key::Key;
+use super::keyspace::{Keyspace, Slot};
 use super::leases::Leases;
 use super::locks::Locks;
 use super::members::Members;

@@ -6,7 +6,6 @@ use std::ops::Bound;
 
 use crc32c::{crc32c, crc32c_append};
 use raft::Index;
-use smallvec::SmallVec;
 use wire::ChangeKind;
 use wire::client::{Value, WriteError, WriteOutcome, Written};
 use wire::command::{Expect, Op};
@@ -18,15 +17,13 @@ use wire::{ClaimState, LeaseId, LeaseOp, LockClaim, LockOp, NewLease};
 use crate::limits::Bounds;
 use crate::state::hash::mix;
 use crate::state::history::History;
+use crate::state::key::Key;
 use crate::state::leases::{Ended, Leases};
 use crate::state::locks::{ClaimId, Listed, Locks};
 use crate::state::views::{HeapSize, LastWrite, Slice, ViewId, Views};
 
 /// Memory of a key besides its own bytes and its value: two allocations and its place in the map, whose nodes are half empty if keys came in order.
 pub(crate) const KEY_BYTES: u64 = 192;
-
-/// A key in the map. A search compares short ones, which most are, without a visit to the heap for each.
-pub(crate) type Key = SmallVec<[u8; 24]>;
 
 type Map = BTreeMap<Key, Slot>;
 
@@ -59,12 +56,6 @@ impl Slot {
     /// From a snapshot.
     pub(crate) fn restored(image: &KeyImage<'_>, lease: Option<LeaseId>) -> Slot {
         Slot { value: image.value.to_vec(), checksum: crc32c(image.value), version: image.version, modified: image.modified, lease }
-    }
-}
-
-impl HeapSize for Key {
-    fn bytes(&self) -> usize {
-        if self.spilled() { self.len() } else { 0 }
     }
 }
 
@@ -132,7 +123,7 @@ impl Keyspace {
 
     /// `now_ms` is the cluster time, for the remaining time of its lease.
     pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<Value> {
-        self.map.get(key).map(|slot| Value {
+        self.slot(key).map(|slot| Value {
             value: slot.value.clone(),
             version: slot.version,
             modified: slot.modified,
@@ -142,7 +133,7 @@ impl Keyspace {
 
     /// 0 if the key does not exist.
     pub(crate) fn value_len(&self, key: &[u8]) -> usize {
-        self.map.get(key).map_or(0, |slot| slot.value.len())
+        self.slot(key).map_or(0, |slot| slot.value.len())
     }
 
     /// Opens a view of a range of keys as they are now, at `position`.
@@ -247,10 +238,14 @@ impl Keyspace {
         (0..count).all(|_| self.map.pop_first().is_some())
     }
 
+    fn slot(&self, key: &[u8]) -> Option<&Slot> {
+        Key::short(key).map_or_else(|| self.map.get(key), |short| self.map.get(&short))
+    }
+
     /// The key belongs to this lease from now on.
     fn put(&mut self, index: Index, key: &[u8], value: &[u8], lease: Option<LeaseId>) -> u64 {
         let (key_sums, checksum) = (key_sums(key), crc32c(value));
-        let Some(slot) = self.map.get_mut(key) else { return self.create(index, ChangeKind::Put, key, value, checksum, lease) };
+        let Some(slot) = slot_mut(&mut self.map, key) else { return self.create(index, ChangeKind::Put, key, value, checksum, lease) };
         self.views.before_write(key, slot);
         self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums, slot));
         self.data_bytes = self.data_bytes - slot.value.len() as u64 + value.len() as u64;
@@ -271,7 +266,7 @@ impl Keyspace {
     }
 
     fn append(&mut self, index: Index, key: &[u8], value: &[u8]) -> (WriteOutcome, u64) {
-        let Some(slot) = self.map.get_mut(key) else {
+        let Some(slot) = slot_mut(&mut self.map, key) else {
             return (WriteOutcome::Done, self.create(index, ChangeKind::Append, key, value, crc32c(value), None));
         };
         if is_too_long(slot.value.len(), value) {
@@ -368,7 +363,7 @@ impl Keyspace {
     fn incr(&mut self, index: Index, key: &[u8], amount: i64) -> (WriteOutcome, u64) {
         match self.sum(key, amount) {
             Ok(sum) => {
-                let lease = self.map.get(key).and_then(|slot| slot.lease);
+                let lease = self.slot(key).and_then(|slot| slot.lease);
                 (WriteOutcome::Incremented(sum), self.put(index, key, sum.to_string().as_bytes(), lease))
             }
             Err(WriteError::Overflow) => (WriteOutcome::Overflow, self.version(key)),
@@ -410,7 +405,7 @@ impl Keyspace {
         if let Condition::Locked(token) = condition {
             return self.locks.state(&(key.into(), token)) == ClaimState::Held;
         }
-        let slot = self.map.get(key);
+        let slot = self.slot(key);
         match condition {
             Condition::Absent => slot.is_none(),
             Condition::Present => slot.is_some(),
@@ -423,12 +418,12 @@ impl Keyspace {
 
     /// 0 if the key does not exist.
     fn version(&self, key: &[u8]) -> u64 {
-        self.map.get(key).map_or(0, |slot| slot.version)
+        self.slot(key).map_or(0, |slot| slot.version)
     }
 
     /// The number under `key`, plus `amount`.
     fn sum(&self, key: &[u8], amount: i64) -> Result<i64, WriteError> {
-        let number = self.map.get(key).map_or(Some(0), |slot| number_in(&slot.value)).ok_or(WriteError::NotANumber)?;
+        let number = self.slot(key).map_or(Some(0), |slot| number_in(&slot.value)).ok_or(WriteError::NotANumber)?;
         number.checked_add(amount).ok_or(WriteError::Overflow)
     }
 
@@ -453,6 +448,10 @@ impl Keyspace {
         self.history.push(index, kind, key, slot.version, &[], false);
         true
     }
+}
+
+fn slot_mut<'a>(map: &'a mut Map, key: &[u8]) -> Option<&'a mut Slot> {
+    if let Some(short) = Key::short(key) { map.get_mut(&short) } else { map.get_mut(key) }
 }
 
 /// Whether a value of this length cannot be appended to.

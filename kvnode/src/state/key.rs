@@ -1,0 +1,100 @@
+//! A key in the map. A search compares some 25 of them, so short ones, which most are, need no visit to the heap and are compared as two integers.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::ops::Deref;
+
+use crate::state::views::HeapSize;
+
+/// With its length and the tag, such a key takes 24 bytes, as a long one does.
+const SHORT_LEN_MAX: usize = 22;
+
+/// Ordered like its bytes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Key {
+    /// The bytes, zeros, and at the end the length. So the arrays have the order of their keys.
+    Short([u8; SHORT_LEN_MAX + 1]),
+    Long(Box<[u8]>),
+}
+
+impl Key {
+    /// To search for. `None`: the bytes are long, so search for them instead of a copy.
+    pub(crate) fn short(bytes: &[u8]) -> Option<Key> {
+        (bytes.len() <= SHORT_LEN_MAX).then(|| bytes.into())
+    }
+}
+
+impl From<&[u8]> for Key {
+    fn from(bytes: &[u8]) -> Key {
+        if bytes.len() > SHORT_LEN_MAX {
+            return Key::Long(bytes.into());
+        }
+        let mut short = [0; SHORT_LEN_MAX + 1];
+        short[..bytes.len()].copy_from_slice(bytes);
+        short[SHORT_LEN_MAX] = u8::try_from(bytes.len()).expect("it is short");
+        Key::Short(short)
+    }
+}
+
+impl From<Vec<u8>> for Key {
+    fn from(bytes: Vec<u8>) -> Key {
+        Key::from(bytes.as_slice())
+    }
+}
+
+impl Deref for Key {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Key::Short([bytes @ .., len]) => &bytes[..usize::from(*len)],
+            Key::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        self
+    }
+}
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Key) -> Ordering {
+        let (Key::Short(one), Key::Short(other)) = (self, other) else { return (**self).cmp(&**other) };
+        let head = |bytes: &[u8]| bytes.first_chunk().copied().map(u128::from_be_bytes);
+        let tail = |bytes: &[u8]| bytes.last_chunk().copied().map(u64::from_be_bytes);
+        head(one).cmp(&head(other)).then_with(|| tail(one).cmp(&tail(other)))
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Key) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl HeapSize for Key {
+    fn bytes(&self) -> usize {
+        if let Key::Long(bytes) = self { bytes.len() } else { 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_have_the_order_of_their_bytes_at_every_length() {
+        let with_end = |len| [&[][..], &[1], &[255], &[1, 0], &[1, 255]].map(|end| [&vec![0; len], end].concat());
+        let all: Vec<Vec<u8>> = (0..SHORT_LEN_MAX + 3).flat_map(with_end).collect();
+        for one in &all {
+            let key = Key::from(one.clone());
+            assert_eq!(*key, **one);
+            for other in &all {
+                assert_eq!(key.cmp(&other.clone().into()), one.cmp(other), "{one:?} and {other:?}");
+            }
+        }
+    }
+}
