@@ -64,6 +64,9 @@ impl<D: Disk> Node<D> {
         for (to, message) in &released.promises {
             outbox.send(*to, message, &[]);
         }
+        if ready.save.is_some() {
+            outbox.flush(); // the leader need not wait while this node applies entries
+        }
         // 4. Committed and saved entries are applied in log order; then clients get their replies.
         self.confirm_reads(released.reads, released.reads_failed);
         if let Some((_, last)) = released.committed {

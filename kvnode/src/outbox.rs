@@ -14,7 +14,7 @@ pub trait Outbox {
     fn send(&mut self, to: NodeId, message: &Message, entries: &[u8]);
     /// Sends a frame that is not part of Raft, such as a snapshot chunk.
     fn send_auxiliary(&mut self, to: NodeId, frame: &PeerFrame<'_>);
-    /// Sends buffered output now, because the node is about to wait for its disk.
+    /// Sends buffered output now, because the node is about to wait for its disk, or has just done so.
     fn flush(&mut self);
     /// Bytes that a reply to this client may have now. If this is less than `usize::MAX`, call `Node::client_has_room` when it has changed.
     fn room(&mut self, _client: ClientId) -> usize {

@@ -271,6 +271,9 @@ impl Server {
         if ticks > 0 {
             self.tick(ticks, events, now)?;
         }
+        // Replies to what is committed now must not wait for the sync of new requests.
+        self.drive(now)?;
+        self.network.flush_all();
         self.accept(now);
         self.read_ready(ListenerKind::Client, now);
         self.drive(now)?;
