@@ -52,7 +52,7 @@ impl<D: Disk> Node<D> {
         let mut synced_us = 0;
         if let Some(save) = &ready.save {
             outbox.flush();
-            self.replica.saving();
+            self.replica.saving(save.entries.len() as u64);
             self.counters.batches.add(save.entries.len() as u64);
             if self.replica.store.save(save)? == SaveStatus::Synced {
                 synced_us = self.replica.store.last_sync_us();

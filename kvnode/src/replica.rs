@@ -50,6 +50,8 @@ pub(crate) struct Replica<D: Disk> {
     disk_full: bool,
     /// Ticks since the last save.
     idle_ticks: u32,
+    /// Entries in the last save.
+    last_batch_count: u64,
     ticks_without_leader: u32,
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
@@ -104,6 +106,7 @@ impl<D: Disk> Replica<D> {
             stepped_down_us: None,
             disk_full: false,
             idle_ticks: 0,
+            last_batch_count: 0,
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
             committed: Index(0),
@@ -280,8 +283,15 @@ impl<D: Disk> Replica<D> {
         self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
     }
 
-    pub(crate) fn saving(&mut self) {
+    pub(crate) fn saving(&mut self, entry_count: u64) {
         self.idle_ticks = 0;
+        self.last_batch_count = entry_count;
+    }
+
+    /// Whether this leader has entries to save, but fewer than last time.
+    pub(crate) fn is_batch_short(&self) -> bool {
+        let log = self.raft.log();
+        self.raft.is_leader() && (1..self.last_batch_count).contains(&(log.last_index().next().0 - log.first_unsaved().0))
     }
 
     // Peers.

@@ -9,6 +9,7 @@ pub mod clock; // time as ticks
 mod connection; // the state of one connection
 mod credentials; // how clients show who they are
 mod error_limits; // blocks addresses with many errors
+mod gathering; // waiting for more writes before a sync
 mod greeting; // the first frame, in both directions
 mod greeting_slots; // limits connections that have not greeted yet
 mod http; // `--listen-http`
@@ -276,6 +277,7 @@ impl Server {
         self.network.flush_all();
         self.accept(now);
         self.read_ready(ListenerKind::Client, now);
+        self.gather(events, now)?;
         self.drive(now)?;
         self.network.flush_all();
         self.close_ended(now);

@@ -161,6 +161,20 @@ fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
 }
 
 #[test]
+fn a_leader_waits_for_more_writes_only_if_the_last_batch_had_more() {
+    let mut leader = Member::leader();
+    let mut batch = |count: usize| {
+        assert!(!leader.node.replica.is_batch_short(), "there is nothing to save");
+        let replica = &mut leader.node.replica;
+        let waits: Vec<bool> = (0..count).map(|_| replica.append(b"never applied").is_ok() && replica.is_batch_short()).collect();
+        leader.drive();
+        waits
+    };
+    batch(3);
+    assert_eq!([batch(4), batch(1), batch(1)], [&[true, true, false, false][..], &[true], &[false]]);
+}
+
+#[test]
 fn an_idle_leader_tells_the_others_what_is_committed_before_the_next_tick() {
     let mut leader = Member::leader();
     let at_us = leader.node.wakes_at_us().expect("the others have not heard of the last commit");

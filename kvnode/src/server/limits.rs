@@ -12,6 +12,9 @@ pub(crate) const TURN_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// that a get does not wait behind many large puts.
 pub(crate) const TURN_SMALL_BYTES_MAX: usize = 4 << 20;
 
+/// Longest wait for more writes before a sync. One slow sync must not delay the next batch, too.
+pub(crate) const GATHER_MAX: Duration = Duration::from_millis(1);
+
 /// Bytes read from one connection in one turn, so that none delays the others.
 pub(crate) const TURN_CONNECTION_BYTES_MAX: usize = 1 << 20;
 
