@@ -28,6 +28,10 @@ pub trait Disk {
     fn file_len(&mut self, file: &Self::File) -> io::Result<u64>;
     /// Writes all of `bytes`. Extends the file if necessary.
     fn write_at(&mut self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it reads as zeros, but they need not have been written.
+    fn allocate(&mut self, file: &Self::File, from: u64, to: u64) -> io::Result<()> {
+        write_zeros(self, file, from, to)
+    }
     /// Shortens a file to `len` bytes.
     fn set_len(&mut self, file: &Self::File, len: u64) -> io::Result<()>;
     /// Starts to write these bytes to the disk without waiting, so that a later sync is shorter. It guarantees nothing; the sync reports any error.
@@ -113,7 +117,7 @@ pub(crate) fn nonzero_len(bytes: &[u8]) -> usize {
 }
 
 /// Writes zeros from `from` to `to`.
-pub(crate) fn write_zeros<D: Disk>(disk: &mut D, file: &D::File, from: u64, to: u64) -> io::Result<()> {
+pub(crate) fn write_zeros<D: Disk + ?Sized>(disk: &mut D, file: &D::File, from: u64, to: u64) -> io::Result<()> {
     let mut at = from;
     while at < to {
         let piece = usize::try_from(to - at).map_or(ZEROS.len(), |left| left.min(ZEROS.len()));

@@ -19,6 +19,9 @@ pub const LOG_BYTES_DEFAULT: u64 = 64 << 20;
 pub const PREPARE_SLICE_LEN: u64 = 256 << 10;
 /// Bytes that one call fills at most, to keep up with large batches.
 pub const PREPARE_SLICE_LEN_MAX: u64 = 2 << 20;
+/// While batches have this length, the next segment is only allocated. Their syncs then write some blocks of metadata, too, which is less than as
+/// many zeros as data.
+pub const LONG_BATCH_LEN: u64 = 128 << 10;
 /// The preparation of the next segment stays ahead of the current one's use by this fraction of its length: one eighth.
 pub const PREPARE_LEAD: u64 = 8;
 /// Default size of the entry cache, in bytes: what the slowest healthy follower still needs.

@@ -7,10 +7,12 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::statvfs::statvfs;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, write_zeros};
 use crate::identity::IDENTITY;
 use crate::lock::LOCK;
 use crate::segment_name::LOG_DIR;
@@ -136,6 +138,13 @@ impl Disk for RealDisk {
         file.write_all_at(bytes, offset)
     }
 
+    fn allocate(&mut self, file: &File, from: u64, to: u64) -> io::Result<()> {
+        match fallocate(file, FallocateFlags::empty(), from.cast_signed(), (to - from).cast_signed()) {
+            Err(Errno::EOPNOTSUPP | Errno::EINTR) => write_zeros(self, file, from, to),
+            other => Ok(other?),
+        }
+    }
+
     fn set_len(&mut self, file: &File, len: u64) -> io::Result<()> {
         file.set_len(len)
     }
@@ -219,5 +228,15 @@ mod tests {
             let expected = [0o700, 0o700, kept, 0o755];
             assert_eq!(open.iter().map(|path| mode(path)).collect::<Vec<_>>(), expected[..open.len()], "{name}");
         }
+    }
+
+    #[test]
+    fn allocated_space_reads_as_zeros() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = RealDisk::open(dir.path()).unwrap();
+        let file = disk.create("a").unwrap();
+        disk.write_at(&file, 0, b"head").unwrap();
+        disk.allocate(&file, 4, 1 << 20).unwrap();
+        assert!(fs::read(dir.path().join("a")).unwrap() == [&b"head"[..], &vec![0; (1 << 20) - 4]].concat());
     }
 }

@@ -14,6 +14,8 @@
 //! deleted one by one once a snapshot covers them. If a segment that is still needed is missing, the log begins after the end of the newest snapshot,
 //! which is noticed too.
 //!
+//! While batches are long, slices are allocated instead of written. They read as zeros all the same.
+//!
 //! If a batch is longer than the prepared segment, the segment is extended. Its header must be written again, and a crash may tear it. So the empty
 //! file after it is deleted first, durably: a segment without batches may have a bad header only if no file follows it.
 //!

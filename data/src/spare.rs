@@ -5,7 +5,7 @@ use std::io;
 use raft::ClusterId;
 
 use crate::disk::{Disk, write_zeros};
-use crate::limits::{PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
+use crate::limits::{LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
 use crate::segment::{Segment, SegmentHeader};
 use crate::segment_name::{LOG_DIR, SegmentName};
 
@@ -13,7 +13,7 @@ use crate::segment_name::{LOG_DIR, SegmentName};
 #[derive(Debug)]
 pub(crate) struct Spare<F> {
     pub(crate) segment: Segment<F>,
-    /// Length of the zeros written so far.
+    /// Length of the zeros written or allocated so far.
     filled: u64,
     /// Some zeros may not be on disk yet.
     unsynced: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Spare<F> {
 }
 
 impl<F> Spare<F> {
-    /// A file whose content is ignored.
+    /// A file with nothing but zeros after its header, which is ignored.
     pub(crate) fn unfinished(name: SegmentName, size: u64, file: F) -> Spare<F> {
         Spare { segment: Segment { name, size, file }, filled: 0, unsynced: false, following: None }
     }
@@ -57,8 +57,13 @@ impl<F> Spare<F> {
         let slice = (2 * last_batch_len).clamp(PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX);
         let to = self.segment.size.min(self.filled + slice);
         self.unsynced = true;
-        write_zeros(disk, &self.segment.file, self.filled, to)?;
-        disk.write_behind(&self.segment.file, self.filled, to - self.filled);
+        // The first slice may have to replace a torn header.
+        if self.filled > 0 && last_batch_len >= LONG_BATCH_LEN {
+            disk.allocate(&self.segment.file, self.filled, to)?;
+        } else {
+            write_zeros(disk, &self.segment.file, self.filled, to)?;
+            disk.write_behind(&self.segment.file, self.filled, to - self.filled);
+        }
         self.filled = to;
         Ok(())
     }
