@@ -1,6 +1,7 @@
 //! The metrics of a node, in the text format of Prometheus. They are gathered when somebody asks; a node that nobody asks only counts.
 
 use std::fmt;
+use std::time::Duration;
 
 use data::Disk;
 use prometheus_client::encoding::{EncodeCounterValue, EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
@@ -37,6 +38,11 @@ impl Metrics {
 
     pub(crate) fn gauges(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, u64)>) {
         self.0.register(name, help, Samples(values.map(|(labels, value)| (labels, ConstGauge::new(value))).collect()));
+    }
+
+    /// Gauges, in seconds.
+    pub(crate) fn times(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, Duration)>) {
+        self.0.register(name, help, Samples(values.map(|(labels, time)| (labels, ConstGauge::new(time.as_secs_f64()))).collect()));
     }
 
     pub(crate) fn counters(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, u64)>) {

@@ -23,6 +23,7 @@ mod rate_limited_log; // log lines about closed connections
 mod reporting; // what the node has noticed, in the log
 mod resolver; // name lookups
 mod seeds; // the addresses of `--peer`
+mod slow_turns; // where the slowest turns spent their time
 mod stream; // a socket with its buffers
 #[cfg(test)]
 mod turns; // tests of the loop
@@ -66,6 +67,7 @@ use network::{Network, client_id, key};
 use rate_limited_log::RateLimitedLog;
 use resolver::Resolver;
 use seeds::Seeds;
+use slow_turns::{SlowTurns, Step, Turn};
 use stream::{Stream, StreamEnd};
 use work_queues::work_for;
 
@@ -140,6 +142,7 @@ pub(crate) struct Server {
     next_session: SessionId,
     /// Request bytes read in this turn.
     request_bytes: usize,
+    slow_turns: SlowTurns,
     next_check: Instant,
     watchdog: Watchdog,
     due: Vec<ConnectionAction>,
@@ -213,6 +216,7 @@ impl Server {
             leads: false,
             next_session: first_session,
             request_bytes: 0,
+            slow_turns: SlowTurns::default(),
             next_check: start,
             watchdog: Watchdog::new(start),
             due: Vec::new(),
@@ -263,6 +267,7 @@ impl Server {
         let wait = if has_work { Duration::ZERO } else { self.until_next_turn(Instant::now()) };
         self.take_events(events, wait)?;
         let now = Instant::now();
+        let mut turn = Turn::begin(now);
         self.node.pass_time(self.clock.micros(now));
         self.network.set_now(now);
         self.request_bytes = 0;
@@ -272,20 +277,33 @@ impl Server {
         if ticks > 0 {
             self.tick(ticks, events, now)?;
         }
+        turn.end_step(Step::Peers);
         // Replies to what is committed now must not wait for the sync of new requests.
-        self.drive(now)?;
-        self.network.flush_all();
+        self.drive_and_send(&mut turn, now)?;
         self.accept(now);
         self.read_ready(ListenerKind::Client, now);
         self.gather(events, now)?;
-        self.drive(now)?;
-        self.network.flush_all();
+        turn.end_step(Step::Clients);
+        self.drive_and_send(&mut turn, now)?;
         self.close_ended(now);
         self.resume_replies();
         self.serve_links(now);
+        turn.end_step(Step::Send);
         self.node.maintain().map_err(|error| fatal(&error))?;
         self.log.flush();
+        turn.end_step(Step::Files);
+        self.slow_turns.add(turn);
         Ok(self.signalled)
+    }
+
+    fn drive_and_send(&mut self, turn: &mut Turn, now: Instant) -> Result<(), Failure> {
+        let synced_us = self.node.counters.syncs.sum();
+        self.drive(now)?;
+        turn.add(Step::Sync, Duration::from_micros(self.node.counters.syncs.sum() - synced_us));
+        turn.end_step(Step::Apply);
+        self.network.flush_all();
+        turn.end_step(Step::Send);
+        Ok(())
     }
 
     fn until_next_turn(&self, now: Instant) -> Duration {

@@ -84,6 +84,7 @@ fn metrics_show_what_the_cluster_does() {
     assert!(value(&text, "kvnode_requests_total{kind=\"write\",outcome=\"done\"}") >= 10.0, "{text}");
     assert!(value(&text, "kvnode_request_seconds_sum{kind=\"write\"}") > 0.0, "{text}");
     assert!(value(&text, "kvnode_sync_seconds_count") >= 10.0, "{text}");
+    assert!(value(&text, "kvnode_slow_turn_seconds{rank=\"1\",step=\"apply\"}") > 0.0, "{text}");
     let won = text.lines().find(|line| line.starts_with("kvnode_last_won_election_age_seconds{"));
     assert!(won.is_some_and(|line| line.contains("reason=\"silence\"")), "{text}");
     let name = cluster.nodes[follower].name.clone();

@@ -55,6 +55,9 @@ impl Server {
             |(peer, name, _): &(_, String, _)| (vec![("peer", name.clone())], self.network.is_connected(*peer, Purpose::Control).into());
         metrics.gauges("peer_connected", "1 if messages can be sent to this node", peers.iter().map(is_connected));
 
+        let steps = self.slow_turns.steps().map(|(rank, step, time)| (vec![("rank", rank.to_string()), ("step", step.to_owned())], time));
+        metrics.times("slow_turn_seconds", "Steps of the slowest turns of the event loop; each is kept for two minutes", steps);
+
         let memory = memory::resident().map(|bytes| (Vec::new(), bytes));
         metrics.gauges("memory_bytes", "Physical memory of the process", memory.into_iter());
         if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {

@@ -1,0 +1,96 @@
+//! The slowest recent turns of the event loop, and the time of each step in them. A request that took long has waited for one of these.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+/// Turns that are kept.
+const KEPT_MAX: usize = 3;
+/// Longer than the usual interval between two scrapes.
+const AGE_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    /// Messages of peers, and timers.
+    Peers,
+    /// New connections and requests, and the wait for more of them.
+    Clients,
+    /// Syncs of the log.
+    Sync,
+    /// The rest of `drive`: writing the log, applying entries, snapshots.
+    Apply,
+    /// Sending, closing and dialling.
+    Send,
+    /// Preparing and deleting files.
+    Files,
+}
+
+const STEP_NAMES: [&str; 6] = ["peers", "clients", "sync", "apply", "send", "files"];
+
+pub(super) struct Turn {
+    /// The end of the last step.
+    at: Instant,
+    /// By `Step`.
+    times: [Duration; STEP_NAMES.len()],
+}
+
+impl Turn {
+    pub(super) fn begin(now: Instant) -> Turn {
+        Turn { at: now, times: Default::default() }
+    }
+
+    /// The time since the last step belongs to this one.
+    pub(super) fn end_step(&mut self, step: Step) {
+        self.add(step, self.at.elapsed());
+    }
+
+    /// A part of the time since the last step belongs to this one.
+    pub(super) fn add(&mut self, step: Step, time: Duration) {
+        self.times[step as usize] += time;
+        self.at += time;
+    }
+
+    fn total(&self) -> Duration {
+        self.times.iter().sum()
+    }
+}
+
+/// The slowest first.
+#[derive(Default)]
+pub(super) struct SlowTurns(Vec<Turn>);
+
+impl SlowTurns {
+    pub(super) fn add(&mut self, turn: Turn) {
+        self.0.retain(|kept| turn.at < kept.at + AGE_MAX);
+        if self.0.get(KEPT_MAX - 1).is_none_or(|fastest| fastest.total() < turn.total()) {
+            self.0.push(turn);
+            self.0.sort_by_key(|turn| Reverse(turn.total()));
+            self.0.truncate(KEPT_MAX);
+        }
+    }
+
+    /// The rank of a turn, from 1, the name of a step, and its time.
+    pub(super) fn steps(&self) -> impl Iterator<Item = (usize, &'static str, Duration)> {
+        self.0.iter().zip(1..).flat_map(|(turn, rank)| STEP_NAMES.into_iter().zip(turn.times).map(move |(name, time)| (rank, name, time)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_turns_are_kept_with_their_steps_until_they_are_old() {
+        let (start, mut slow) = (Instant::now(), SlowTurns::default());
+        let mut add = |at_s, step, ms| {
+            let mut turn = Turn::begin(start + Duration::from_secs(at_s));
+            turn.add(step, Duration::from_millis(ms));
+            slow.add(turn);
+            slow.steps().map(|(rank, name, time)| (rank, name, time.as_millis())).filter(|(.., ms)| *ms > 0).collect::<Vec<_>>()
+        };
+        add(0, Step::Sync, 90);
+        add(1, Step::Peers, 2);
+        add(2, Step::Apply, 5);
+        assert_eq!(add(60, Step::Files, 7), [(1, "sync", 90), (2, "files", 7), (3, "apply", 5)]);
+        assert_eq!(add(130, Step::Send, 1), [(1, "files", 7), (2, "send", 1)]);
+    }
+}
