@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{bench, cargo, labs, read, shell, test, tidy};
+use crate::{bench, cargo, labs, mutants, read, shell, test, tidy};
 
 pub(crate) fn run(options: &test::Options) -> Result<()> {
     lint()?;
@@ -13,6 +13,7 @@ pub(crate) fn lint() -> Result<()> {
     shell::run(cargo().args(["fmt", "--all", "--check"]))?;
     tidy::run()?;
     labs::check()?;
+    mutants::check()?;
     rust_version()?;
     shell::run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
     bench::lint()?;

@@ -143,6 +143,17 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
+/// Checks that every patch still applies. A run may take half an hour to reach one that does not, or leave it out.
+pub(crate) fn check() -> Result<()> {
+    let root = crate::root();
+    let applies = |name: &String| {
+        crate::shell::output("git", &["-C", &root.to_string_lossy(), "apply", "--check", &format!("tests/mutants/{name}.patch")]).is_some()
+    };
+    let stale: Vec<String> = all()?.into_iter().map(|mutant| mutant.name).filter(|name| !applies(name)).collect();
+    ensure!(stale.is_empty(), "these patches in tests/mutants no longer apply:\n{}", stale.join("\n"));
+    Ok(())
+}
+
 /// The results of all mutants.
 #[derive(Default)]
 struct Tally {
