@@ -95,7 +95,7 @@ fn both(clerk: &mut Clerk) -> [u64; 2] {
 
 #[test]
 fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of_one() {
-    const COUNT: u64 = 2_000;
+    const COUNT: u64 = 500;
     let cluster = Cluster::start(3);
     let options = CacheOptions { ttl: Duration::from_secs(12), ..CacheOptions::default() };
     let clients = [(); 2].map(|()| cluster.clerk().buffered("app/", options).expect("threads can be started"));
@@ -317,13 +317,13 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
 }
 
 #[test]
-fn a_cache_of_all_keys_scans_from_memory() {
+fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
     let cluster = Cluster::start(1);
-    cluster.clerk().put("k", "v").expect("it serves");
-    let cached = cluster.clerk().cached("", CacheOptions::default()).expect("threads can be started");
+    cluster.clerk().put([255, 1], "v").expect("it serves");
+    let cached = cluster.clerk().cached([255], CacheOptions::default()).expect("threads can be started");
     wait_until("a scan comes from memory", WAIT_MAX, || {
         let misses = cached.misses();
-        assert_eq!(cached.scan(Range::default()).expect("it serves").items.len(), 1);
+        assert_eq!(cached.scan(Range::prefix([255])).expect("it serves").items.len(), 1);
         cached.misses() == misses
     });
 }

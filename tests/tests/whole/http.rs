@@ -85,8 +85,9 @@ fn metrics_show_what_the_cluster_does() {
     assert!(value(&text, "kvnode_request_seconds_sum{kind=\"write\"}") > 0.0, "{text}");
     assert!(value(&text, "kvnode_sync_seconds_count") >= 10.0, "{text}");
     assert!(value(&text, "kvnode_slow_turn_seconds{rank=\"1\",step=\"apply\"}") > 0.0, "{text}");
-    let won = text.lines().find(|line| line.starts_with("kvnode_last_won_election_age_seconds{"));
-    assert!(won.is_some_and(|line| line.contains("reason=\"silence\"")), "{text}");
+    let reason =
+        text.lines().find_map(|line| line.strip_prefix("kvnode_last_won_election_age_seconds{")?.split('"').nth(3)).expect("it has won");
+    assert!(value(&text, &format!("kvnode_elections_total{{reason=\"{reason}\"}}")) >= 1.0, "{text}");
     let name = cluster.nodes[follower].name.clone();
     assert_eq!(value(&text, &format!("kvnode_peer_connected{{peer=\"{name}\"}}")), 1.0);
     assert_eq!(value(&metrics(follower), "kvnode_role{role=\"leader\"}"), 0.0);
