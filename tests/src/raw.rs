@@ -143,6 +143,6 @@ pub fn frame(kind: Kind, body: &[u8]) -> Vec<u8> {
     let mut bytes = u32::try_from(body.len()).expect("a short body").to_le_bytes().to_vec();
     bytes.extend_from_slice(&wire::checksum(&checked).to_le_bytes());
     bytes.extend_from_slice(&checked);
-    debug_assert_eq!(bytes.len(), FRAME_HEADER_LEN + body.len());
+    assert_eq!(bytes.len(), FRAME_HEADER_LEN + body.len());
     bytes
 }

@@ -137,7 +137,7 @@ pub fn encode_raft(message: &Message, entries: &[u8], out: &mut Vec<u8>) {
         Message::Append { entries, .. } => entries.iter().map(EntryMeta::encoded_len).sum(),
         _ => 0,
     };
-    debug_assert_eq!(entries.len(), entries_len, "the bytes are not those of the entries in {message:?}");
+    assert_eq!(entries.len(), entries_len, "the bytes are not those of the entries in {message:?}");
     encode_frame(out, Kind::Raft, |out| {
         Message::write(message, out);
         out.extend_from_slice(entries);

@@ -181,9 +181,10 @@ impl Run {
         let start = Instant::now();
         let mut outcome = Outcome { name: "build".into(), ..Outcome::default() };
         let all = ["test", "--workspace", "--no-run", "--lib", "--bins", "--tests"].as_slice();
-        // The program of a next version, for tests of upgrades.
-        let next = ["build", "--workspace", "--bin", "kvnode-next", "--features", "kvnode/next-level"].as_slice();
-        for args in [all, next] {
+        // The program of a next version, for tests of upgrades. It runs for seconds, so it is not optimised.
+        let quick = "--config=profile.dev.package.kvnode.opt-level=0";
+        let next = ["build", "--workspace", "--bin", "kvnode-next", "--features", "kvnode/next-level", quick];
+        for args in [all, &next] {
             if let Err(error) = shell::run(crate::cargo().args(args)) {
                 outcome.fail(&format!("{error:#}"));
             }

@@ -4,6 +4,10 @@
 use sim::{Cut, Effect, Fault, LinkQuality, Moment, Plan, Planned, Profile, Report, Rest, Target};
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
+/// As in `chaos`: a simulated second makes thousands of allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn run(plan: &Plan) -> Report {
     sim::run(plan).unwrap_or_else(|failure| panic!("{failure}"))
 }
