@@ -89,7 +89,7 @@ fn refuse(clients: &TcpListener, http: Option<&TcpListener>, ended: &UnixStream,
             Ok((mut client, _)) => {
                 // A short answer always fits into the kernel's empty buffer, unless the connection is broken.
                 let _ = client.set_nonblocking(true).and_then(|()| match is_http {
-                    true => respond(&client, certificates, message),
+                    true => respond(&client, ended, certificates, message),
                     false => client.write_all(&refusal),
                 });
                 let _ = client.shutdown(Shutdown::Write);
@@ -105,7 +105,7 @@ fn refuse(clients: &TcpListener, http: Option<&TcpListener>, ended: &UnixStream,
 }
 
 /// A node that loads its data must not be restarted: then it would begin again.
-fn respond(client: &TcpStream, certificates: Option<&Certificates>, message: &str) -> io::Result<()> {
+fn respond(client: &TcpStream, ended: &UnixStream, certificates: Option<&Certificates>, message: &str) -> io::Result<()> {
     let mut socket = certificates.map_or(Ok(Socket::Plain(client)), |certificates| certificates.accept(client, true))?;
     let (mut request, mut len, began) = ([0; "HEAD /livez ".len()], 0, Instant::now());
     // Without a request it gets a refusal.
@@ -113,12 +113,15 @@ fn respond(client: &TcpStream, certificates: Option<&Certificates>, message: &st
         && let Some(left) = REQUEST_MAX.checked_sub(began.elapsed())
     {
         match socket.read(&mut request[len..]) {
-            Ok(0) => break,
-            Ok(count) => len += count,
+            Ok(count @ 1..) => len += count,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                poll(&mut [PollFd::new(client.as_fd(), PollFlags::POLLIN)], PollTimeout::try_from(left).unwrap_or(PollTimeout::ZERO))?;
+                let mut ready = [ended.as_fd(), client.as_fd()].map(|socket| PollFd::new(socket, PollFlags::POLLIN));
+                poll(&mut ready, PollTimeout::try_from(left).unwrap_or(PollTimeout::ZERO))?;
+                if ready[0].any().unwrap_or(true) {
+                    break; // the event loop must not wait for a silent client
+                }
             }
-            Err(error) => return Err(error),
+            Ok(0) | Err(_) => break,
         }
     }
     let is_livez = request.split(|byte| *byte == b' ').nth(1) == Some(b"/livez");

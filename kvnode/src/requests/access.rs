@@ -51,6 +51,9 @@ impl<D: Disk> Node<D> {
             Some(token) => self.state.users.with_token(token).map(|user| user.name.clone()),
         };
         if name.is_none() && token.is_some() && self.is_restricted() {
+            if !self.state.users.are_enforced() {
+                return Err(Refused { reason: RefusedReason::Loading, message: "this node does not know the users yet".to_owned() });
+            }
             let message = "no user has this token. An admin can make a new one: kvcli user token NAME".to_owned();
             return Err(Refused { reason: RefusedReason::NoUser, message });
         }
