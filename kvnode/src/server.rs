@@ -1,5 +1,5 @@
-//! The event loop around the node: one thread, one poll. A turn reads the ready connections, counts the ticks that have passed, drives the node until
-//! it has no work left, and writes each connection's output with one system call. There are no locks and no queues between threads; the loop blocks
+//! The event loop around the node: one thread, one poll. A turn reads the peers, counts the ticks that have passed, drives the node until it has no
+//! work left, and sends. Then it reads the clients, drives the node again, and sends. There are no locks and no queues between threads; the loop blocks
 //! only in the poll and in the sync of the log. Name lookups run on a thread of their own.
 
 mod accepting; // new connections, and the limit of their number
@@ -492,7 +492,7 @@ impl Server {
         while self.node.has_work() {
             self.node.drive(&mut self.network).map_err(|error| fatal(&error))?;
             if self.node.state().is_partial() {
-                break; // a large deletion goes on in the next turn, after the messages of peers
+                break; // a large deletion goes on after the next messages
             }
         }
         while let Some(peer) = self.network.overflowed.pop_first() {
