@@ -26,6 +26,7 @@ pub(crate) fn run(rounds: u64) -> bool {
         node.run_args = vec![format!("--tls={}/node-{}.pem", certs.display(), node.name)];
     }
     cluster.kvcli_args = vec![format!("--tls={}/client-admin.pem", certs.display())];
+    cluster.serve_http();
     cluster.start_all();
     let (term, leader) = (cluster.wait_healthy().term(), cluster.leader());
     let hello = record_hello(&cluster);
@@ -52,7 +53,19 @@ pub(crate) fn run(rounds: u64) -> bool {
     shares.sort_by(f64::total_cmp);
     let median = shares[shares.len() / 2];
     println!("  with / without: median {median:.2} of {rounds} (at least {SHARE_MIN})");
+    println!("  the leader's slowest turn, the longest that a heartbeat has waited: {:.1} ms", 1000.0 * slowest_turn_s(&cluster, leader));
     crate::same_term(&cluster, term) && median >= SHARE_MIN
+}
+
+/// Of the last two minutes.
+fn slowest_turn_s(cluster: &Cluster, number: usize) -> f64 {
+    let mut curl = programs::command("curl");
+    curl.current_dir(cluster.path().join("certs")).args(["--cacert", "ca.crt", "--cert", "client-admin.pem"]);
+    // The flood came from the same address, which is blocked for up to a second.
+    curl.args(["--retry", "3", "--retry-all-errors"]).arg(format!("https://{}/metrics", cluster.http_addr(number)));
+    let metrics = String::from_utf8(Ran::run(curl, b"").expect_code(0).stdout).expect("text");
+    let steps = metrics.lines().filter_map(|line| line.strip_prefix("kvnode_slow_turn_seconds{rank=\"1\"")?.split_once(' '));
+    steps.map(|(_, seconds)| seconds.parse::<f64>().expect("a number")).sum()
 }
 
 /// The first bytes that a client with TLS sends.
