@@ -37,9 +37,16 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
             let mut random = [0; 32];
             getrandom::fill(&mut random).map_err(|error| Failure::Local(anyhow::anyhow!("the system has no random bytes: {error}")))?;
             let token = HEXLOWER.encode(&random);
+            // First the file: once the old token is replaced, the new one must not be lost.
+            let write = |path: &Path| {
+                write_beside(path, &token).with_context(|| format!("cannot write {}; the token is unchanged", path.display()))
+            };
+            let written = file.as_deref().map(write).transpose().map_err(Failure::Local)?;
             let position = make(&name, UserChange::SetToken(AccessToken(token.clone()).hash()), "token", settings)?;
-            if let Some(file) = file {
-                return write_secret(&file, &token).with_context(|| format!("{}: run this again", file.display())).map_err(Failure::Local);
+            if let Some((mut written, path)) = written.zip(file) {
+                written.disable_cleanup(true);
+                let kept = format!("cannot replace {}; the new token is in {}", path.display(), written.path().display());
+                return written.persist(path).map(drop).context(kept).map_err(Failure::Local);
             }
             say(|out| match settings.mode {
                 Mode::Json | Mode::Jsonl => document(out, &Token { token, position }),
@@ -49,13 +56,12 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
     }
 }
 
-/// Replaces the file at once: another program may read it.
-fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
+/// A file that can replace `path` at once: another program may read it.
+fn write_beside(path: &Path, secret: &str) -> std::io::Result<NamedTempFile> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = NamedTempFile::new_in(dir)?; // only its owner can read it
     writeln!(file, "{secret}")?;
-    file.persist(path)?;
-    Ok(())
+    Ok(file)
 }
 
 fn grant(args: &RoleArgs) -> Result<Grant, Failure> {

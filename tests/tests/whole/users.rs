@@ -266,6 +266,7 @@ fn a_wrong_role_or_user_changes_nothing_and_is_named() {
         (&["grant", "app", "reed", "x"], 2, "possible values: read, write, admin"),
         (&["grant", "bob", "read", "x"], 1, "no such user: bob"),
         (&["token", "bob"], 1, "no such user: bob"),
+        (&["token", "app", "/no/such/file"], 74, "the token is unchanged"),
         (&["remove", "bob"], 1, "no such user: bob"),
         (&["revoke", "app", "read", "x"], 1, "app does not have this role: read x"),
         (&["add", "app"], 1, "there is a user app already"),
