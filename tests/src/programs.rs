@@ -54,8 +54,14 @@ fn find_or_build(programs: &[&str], args: &[&str]) -> PathBuf {
         return dir;
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace");
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo).args(["build", "--quiet"]).args(args).current_dir(root).status().expect("cargo runs");
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // Cargo has set these for this test. The build script of `ring` depends on them, so all that uses TLS would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(name);
+        }
+    }
+    let status = cargo.args(["build", "--quiet"]).args(args).current_dir(root).status().expect("cargo runs");
     assert!(status.success(), "cargo build {} failed: {status}", args.join(" "));
     target_dir().join("debug")
 }
