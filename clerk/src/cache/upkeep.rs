@@ -507,4 +507,14 @@ mod tests {
         assert_eq!(jobs(&mut upkeep, due_us), [Job::Release(Index(5))]);
         assert_eq!(upkeep.due_us(), None);
     }
+
+    #[test]
+    fn a_key_with_a_lease_is_not_read_from_memory() {
+        let mut upkeep = upkeep();
+        claim(&mut upkeep, 5, 0);
+        let lease = Some(wire::KeyLease { lease: LeaseId::granted_at(Index(2)), remaining_ms: 60_000 });
+        upkeep.has_read(Index(5), b"a/k".to_vec(), value("v", 1).map(|value| Value { lease, ..value }));
+        upkeep.has_read(Index(5), b"a/l".to_vec(), value("v", 1));
+        assert_eq!((read(&upkeep, b"a/k", 0), read(&upkeep, b"a/l", 0)), (None, text("v")));
+    }
 }

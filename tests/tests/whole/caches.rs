@@ -327,3 +327,20 @@ fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
         cached.misses() == misses
     });
 }
+
+/// Only a write that checks a claim can pass it. Any other waits for its end.
+#[test]
+fn a_flush_checks_its_claim_and_so_keeps_it() {
+    let cluster = Cluster::start(1);
+    let (mut other, options) = (cluster.clerk(), CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() });
+    let buffered = other.buffered("app/", options).expect("threads can be started");
+    wait_until("a read comes from memory", WAIT_MAX, || {
+        let latest = other.put("elsewhere", "v").expect("it serves").position;
+        buffered.get("app/k").expect("it serves").position < latest
+    });
+    let mut tokens = || other.locks("app/").expect("it serves").iter().map(|claim| claim.token).collect::<Vec<_>>();
+    let before = tokens();
+    buffered.transaction(|keys| keys.get("app/k").map(|_| keys.put("app/k", "v"))).expect("it serves");
+    buffered.flush().expect("nobody else writes");
+    assert_eq!((before.len(), tokens()), (1, before));
+}
