@@ -239,11 +239,10 @@ fn of_what_a_killed_client_had_buffered_all_has_happened_or_nothing() {
         for _ in 0..1000 {
             client.ask("");
         }
-        while !client.answer().is_empty() {
-            if fastrand::u32(..300) == 0 {
-                client.process.kill().expect("it runs");
-            }
+        for _ in 0..fastrand::u32(1..1000) {
+            client.answer();
         }
+        client.process.kill().and_then(|()| client.process.wait()).expect("it runs");
         let [a, b] = both(&mut reader);
         assert_eq!(a, b);
     }
