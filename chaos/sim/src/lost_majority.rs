@@ -157,6 +157,7 @@ impl World {
         };
         self.remove_clerks();
         let clerks = &mut self.clerks;
+        clerks.asks.forget_seen();
         for call in &mut clerks.calls {
             // An entry that another leader had replaced may take effect after all.
             let is_not_done = matches!(call.outcome, Some(Err(ClerkError::NotDone { .. })));

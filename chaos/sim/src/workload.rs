@@ -209,6 +209,11 @@ const CLAIMS_USED: usize = 4;
 const LEASES_USED: usize = 3;
 
 impl Asks {
+    /// A recovered cluster may give the versions of lost writes to other values, so its clients must read again.
+    pub(crate) fn forget_seen(&mut self) {
+        self.seen.clear();
+    }
+
     /// A clerk has read this value of the key; `None`: there was no such key.
     pub(crate) fn saw(&mut self, key: &[u8], value: Option<(&[u8], u64)>) {
         match value {
