@@ -463,10 +463,16 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     first.request(100, &Request::Get { key: b"k" });
     const SOURCES: usize = 8; // more than have room
     let said = |cluster: &Cluster, what: &str| cluster.log(leader).matches(what).count();
-    let crowds =
-        [&cluster.nodes[leader].peer_addr, &cluster.nodes[leader].client_addr].map(|address| crowd(address, SOURCES, 4 * DESCRIPTORS));
+    let addresses = [&cluster.nodes[leader].peer_addr, &cluster.nodes[leader].client_addr];
+    let mut crowds = addresses.map(|address| crowd(address, SOURCES, 4 * DESCRIPTORS));
     let [of_peers, of_clients] = ["the address for nodes has", "clients already"];
-    wait_until("it says so, of both listeners", WAIT_MAX, || said(&cluster, of_peers) > 0 && said(&cluster, of_clients) > 0);
+    // A node writes few such lines a second, and those of one listener may use them up.
+    for ((line, address), connections) in [of_peers, of_clients].into_iter().zip(addresses).zip(&mut crowds) {
+        wait_until("it says so", WAIT_MAX, || {
+            connections.extend(crowd(address, SOURCES, SOURCES));
+            said(&cluster, line) > 0
+        });
+    }
     resume_all_but(&mut cluster, leader);
     assert!(matches!(first.reply(), (100, Reply::Value { value: Some(_), .. })));
     assert_eq!(idle.get("k"), Ok(Some(b"v".to_vec())), "it connects again, and its user does not notice");

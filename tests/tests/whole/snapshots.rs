@@ -140,7 +140,7 @@ fn a_node_that_installs_a_snapshot_loses_keys_that_are_not_in_it() {
     put_all(&cluster, 0..60, "v");
     cluster.start_node(victim);
     cluster.wait_equal();
-    assert!(cluster.log(victim).contains("caught up"), "{}", cluster.log(victim));
+    wait_caught_up(&cluster, victim);
     cluster.kvcli_at([victim], ["get", "--stale", "doomed"]).expect_code(1);
 }
 
@@ -311,9 +311,16 @@ fn a_damaged_snapshot_on_the_disk_of_the_leader_is_refused_and_taken_again() {
     std::os::unix::fs::FileExt::write_at(&file, &bytes[middle..=middle], middle as u64).expect("one byte");
     cluster.start_node(victim);
     cluster.wait_equal();
-    let log = cluster.log(victim);
+    let log = wait_caught_up(&cluster, victim);
     let refused = log.lines().find(|line| line.contains("cannot be used")).unwrap_or_else(|| panic!("it was taken for good: {log}"));
     assert!(refused.contains("offset") && refused.contains(&cluster.nodes[leader].name), "{refused}");
-    assert!(log.contains("caught up"), "{log}");
     check_all(&cluster, 0..200, "second");
+}
+
+/// Returns the node's log once it reports a received snapshot. Log lines are buffered, so the line may come after the new state is served.
+fn wait_caught_up(cluster: &Cluster, node: usize) -> String {
+    wait_for("it is caught up by a snapshot", WAIT_MAX, || {
+        let log = cluster.log(node);
+        if log.contains("caught up") { Ok(log) } else { Err(log) }
+    })
 }
