@@ -28,7 +28,10 @@ impl Ran {
         let line = format!("{command:?}");
         command.stdin(if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }).stdout(Stdio::piped()).stderr(Stdio::piped());
         let start = Instant::now();
-        let mut child = process::spawn(command).unwrap_or_else(|error| panic!("cannot run {line}: {error}"));
+        // `process::spawn` must fork, which is slow in a process with many threads. A `kvcli` that is left behind ends at its timeout.
+        let is_client = std::path::Path::new(command.get_program()).ends_with("kvcli");
+        let child = if is_client { command.spawn() } else { process::spawn(command) };
+        let mut child = child.unwrap_or_else(|error| panic!("cannot run {line}: {error}"));
         let writer = child.stdin.take().map(|mut pipe| {
             let bytes = stdin.to_owned();
             // The command may end without reading all of it.

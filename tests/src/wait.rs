@@ -6,6 +6,10 @@ use std::time::{Duration, Instant};
 /// many seconds for one sync.
 pub const WAIT_MAX: Duration = Duration::from_secs(100);
 
+/// The pause between two attempts grows with the wait, because many attempts start a process.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(100);
+
 /// Waits until the condition holds; panics with `what` at the limit.
 pub fn wait_until(what: &str, limit: Duration, mut condition: impl FnMut() -> bool) {
     wait_for(what, limit, || condition().then_some(()).ok_or("it does not hold"));
@@ -19,7 +23,7 @@ pub fn wait_for<T, E: std::fmt::Display>(what: &str, limit: Duration, mut attemp
             Ok(value) => return value,
             Err(missing) if start.elapsed() >= limit => panic!("waited {limit:?} until {what}: {missing}"),
             // sleeps because there is no notification when another process has changed
-            Err(_) => std::thread::sleep(Duration::from_millis(10)),
+            Err(_) => std::thread::sleep((start.elapsed() / 8).clamp(POLL_MIN, POLL_MAX)),
         }
     }
 }

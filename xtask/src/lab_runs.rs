@@ -6,7 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::host::Host;
-use crate::{cargo, labs, shell, target_dir};
+use crate::{cargo_for_tests, labs, shell, target_dir, test};
 
 const USAGE: &str = "usage: cargo xtask labs [--list | --short] [--seed N] [ID...]";
 
@@ -47,8 +47,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         return Ok(());
     }
     // The short ones with the programs that the tests have built already.
-    let (profile, flags) = if options.short { ("debug", &[][..]) } else { ("release", &["--release"][..]) };
-    shell::run(cargo().args(["build", "-p", "kvnode", "-p", "chaos", "--bins"]).args(flags))?;
+    let release = ["build", "--release", "-p", "kvnode", "-p", "chaos", "--bins"];
+    let (profile, build) = if options.short { ("debug", &test::BUILD[..]) } else { ("release", &release[..]) };
+    shell::run(cargo_for_tests().args(build))?;
     let chaos = target_dir().join(profile).join("chaos");
     let list = Command::new(&chaos).args(["lab", "list"]).output().context("cannot run chaos")?;
     let all: Vec<String> = String::from_utf8_lossy(&list.stdout).lines().map(str::to_owned).collect();

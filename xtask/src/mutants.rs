@@ -419,7 +419,7 @@ impl Lab {
     }
 
     fn cargo(&self, seconds_max: u32, args: &[String], seed: u64) -> Result<Ran> {
-        let cargo = crate::cargo();
+        let cargo = crate::cargo_for_tests();
         // `timeout` also ends the programs of the tests, which are not our children.
         let mut command = Command::new("timeout");
         command.arg("--kill-after=5").arg(seconds_max.to_string()).arg(cargo.get_program()).args(args).current_dir(self.tree());
@@ -430,6 +430,7 @@ impl Lab {
             };
         }
         command.env("CARGO_TARGET_DIR", self.dir.join("build")).env("TMPDIR", self.tmp()).env("RUST_BACKTRACE", "0");
+        command.env("CARGO_INCREMENTAL", "1").env_remove("KVRAFT_QUICK");
         for name in ["KVRAFT_SEED", "PROPTEST_RNG_SEED"] {
             command.env(name, seed.to_string());
         }

@@ -7,15 +7,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail};
 
 use crate::host::Host;
-use crate::shell;
 use crate::traces::Traces;
+use crate::{labs, shell};
 
-const USAGE: &str = "usage: cargo xtask test [--install] [--seed N] [FILTER]";
+const USAGE: &str = "usage: cargo xtask test [--full] [--install] [--seed N] [FILTER]";
+
+/// The arguments of cargo that build all tests and the programs that they start.
+pub(crate) const BUILD: [&str; 6] = ["test", "--workspace", "--no-run", "--lib", "--bins", "--tests"];
 
 /// The options of the command line.
 pub(crate) struct Options {
     /// Install missing system packages without asking.
     install: bool,
+    /// All seeds and rounds (see the crate `effort`), and the labs' cases in every tier that has them.
+    full: bool,
     seed: u64,
     filter: Option<String>,
 }
@@ -23,17 +28,22 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn parse(args: &[&str]) -> Result<Options> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
-        let mut options = Options { install: false, seed: now.as_secs() ^ u64::from(now.subsec_nanos()), filter: None };
+        let mut options = Options { install: false, full: false, seed: now.as_secs() ^ u64::from(now.subsec_nanos()), filter: None };
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             match *arg {
                 "--install" => options.install = true,
+                "--full" => options.full = true,
                 "--seed" => options.seed = args.next().and_then(|seed| seed.parse().ok()).context(USAGE)?,
                 filter if !filter.starts_with('-') && options.filter.is_none() => options.filter = Some(filter.into()),
                 _ => bail!("{arg}: {USAGE}"),
             }
         }
         Ok(options)
+    }
+
+    pub(crate) fn full(self) -> Options {
+        Options { full: true, ..self }
     }
 }
 
@@ -50,6 +60,8 @@ struct Call {
     args: Vec<String>,
     /// Tests that run at the same time.
     threads: usize,
+    /// Names of tests that are left out.
+    skipped: BTreeSet<String>,
 }
 
 /// More than the two cores, because many tests mostly wait for disks, elections and timeouts.
@@ -59,22 +71,21 @@ const THREADS: usize = 6;
 const SIMULATE: [&str; 6] = ["labs", "regressions", "seeds", "sim", "trace", "world"];
 const START_CLUSTERS: [&str; 2] = ["real", "whole"];
 
-fn tiers() -> Result<[Tier; 3]> {
-    let call = |others: &[&str], programs: &[String]| {
-        let programs = programs.iter().flat_map(|program| ["--test".to_owned(), program.clone()]);
-        Call { args: others.iter().map(|other| (*other).to_owned()).chain(programs).collect(), threads: THREADS }
-    };
-    let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<String>>();
-    let (simulate, start_clusters) = (owned(&SIMULATE), owned(&START_CLUSTERS));
-    // Side by side, the shorter one with half the threads: together they take as long as the longer one alone.
-    let [real, whole] = [0, 1].map(|at| call(&[], &start_clusters[at..=at]));
-    let side_by_side = vec![Call { threads: THREADS / 2, ..real }, whole];
-    let mut units = programs(&crate::root())?;
-    units.retain(|program| !simulate.contains(program) && !start_clusters.contains(program));
+/// `skipped`: tests on real processes that are left out.
+fn tiers(skipped: &BTreeSet<String>) -> Result<[Tier; 3]> {
+    let call =
+        |args: &[&str]| Call { args: args.iter().map(|arg| (*arg).to_owned()).collect(), threads: THREADS, skipped: BTreeSet::new() };
+    let of_programs = |programs: &[&str]| call(&programs.iter().flat_map(|program| ["--test", program]).collect::<Vec<_>>());
+    let all = programs(&crate::root())?;
+    let units: Vec<&str> =
+        all.iter().map(String::as_str).filter(|name| !SIMULATE.contains(name) && !START_CLUSTERS.contains(name)).collect();
+    let [real, whole] = START_CLUSTERS.map(|program| Call { skipped: skipped.clone(), ..of_programs(&[program]) });
+    // Cargo runs one test program at a time, and its last test leaves a core idle. So each tier has several calls.
     Ok([
-        Tier { name: "1 units, scripts, properties", calls: vec![call(&["--lib", "--bins"], &units), call(&["--doc"], &[])] },
-        Tier { name: "2 simulation", calls: vec![call(&[], &simulate)] },
-        Tier { name: "3 real processes", calls: side_by_side },
+        Tier { name: "1 units, scripts, properties", calls: vec![of_programs(&units), call(&["--lib", "--bins"]), call(&["--doc"])] },
+        Tier { name: "2 simulation", calls: SIMULATE.chunks(2).map(of_programs).collect() },
+        // The shorter one has half the threads, so that both end at about the same time.
+        Tier { name: "3 real processes", calls: vec![Call { threads: THREADS / 2, ..real }, whole] },
     ])
 }
 
@@ -128,7 +139,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let run = Run::new(options, &host)?;
     let before = run.traces();
 
-    let tiers = tiers()?;
+    let skipped = if options.full || options.filter.is_some() { BTreeSet::new() } else { labs::also_simulated()? };
+    let tiers = tiers(&skipped)?;
     let mut outcomes = vec![run.build()];
     if outcomes[0].failed == 0 {
         outcomes.extend(tiers.iter().map(|tier| run.tier(tier, options.filter.as_deref())));
@@ -137,7 +149,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
     }
     outcomes.push(run.nothing_left(&before, &outcomes));
-    report(options.seed, &outcomes)
+    if !skipped.is_empty() {
+        println!("\n--full adds five times the seeds, and {} tests on real processes of lab cases that were simulated here", skipped.len());
+    }
+    report(options, &outcomes)
 }
 
 /// One run: its directory, and the mark in the environment of all its processes.
@@ -157,7 +172,7 @@ impl Run {
         let not_run = crate::target_dir().join("tmp").join(format!("{name}.not-run"));
         std::fs::write(&not_run, "")?;
         let missing = host.missing().to_vec();
-        let environment = vec![
+        let mut environment = vec![
             ("KVRAFT_SEED", options.seed.to_string()),
             ("PROPTEST_RNG_SEED", options.seed.to_string()),
             ("KVRAFT_HOST_LACKS", host.lacks().join(",")),
@@ -166,6 +181,9 @@ impl Run {
             ("KVRAFT_BIN_DIR", crate::target_dir().join("debug").to_string_lossy().into_owned()),
             ("TMPDIR", temp.to_string_lossy().into_owned()),
         ];
+        if !options.full {
+            environment.extend([("KVRAFT_QUICK", "1".to_owned()), ("PROPTEST_CASES", "52".to_owned())]);
+        }
         for (name, value) in &environment {
             println!("$ export {name}={value}");
         }
@@ -180,12 +198,11 @@ impl Run {
     fn build(&self) -> Outcome {
         let start = Instant::now();
         let mut outcome = Outcome { name: "build".into(), ..Outcome::default() };
-        let all = ["test", "--workspace", "--no-run", "--lib", "--bins", "--tests"].as_slice();
         // The program of a next version, for tests of upgrades. It runs for seconds, so it is not optimised.
-        let quick = "--config=profile.dev.package.kvnode.opt-level=0";
-        let next = ["build", "--workspace", "--bin", "kvnode-next", "--features", "kvnode/next-level", quick];
-        for args in [all, &next] {
-            if let Err(error) = shell::run(crate::cargo().args(args)) {
+        let [kvnode, wire] = ["kvnode", "wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
+        let next = ["build", "--workspace", "--bin", "kvnode-next", "--features", "kvnode/next-level", &kvnode, &wire];
+        for args in [&BUILD[..], &next] {
+            if let Err(error) = shell::run(crate::cargo_for_tests().args(args)) {
                 outcome.fail(&format!("{error:#}"));
             }
         }
@@ -203,7 +220,7 @@ impl Run {
             }
         });
         for line in std::fs::read_to_string(&self.not_run).unwrap_or_default().lines() {
-            outcome.stayed_away(line, &self.missing);
+            outcome.count_not_run(line, &self.missing);
         }
         let _ = std::fs::write(&self.not_run, "");
         outcome.seconds = start.elapsed().as_secs_f64();
@@ -212,12 +229,13 @@ impl Run {
 
     fn call(&self, call: &Call, filter: Option<&str>) -> Outcome {
         let mut outcome = Outcome::default();
-        let mut command = crate::cargo();
+        let mut command = crate::cargo_for_tests();
         command
             .args(["test", "--workspace", "--no-fail-fast"])
             .args(&call.args)
             .args(filter)
-            .args(["--", &format!("--test-threads={}", call.threads)]);
+            .args(["--", &format!("--test-threads={}", call.threads)])
+            .args(call.skipped.iter().map(|name| format!("--skip={name}")));
         match shell::run_reading(&mut command, &self.environment, |line| outcome.read(line)) {
             Ok(true) => {}
             Ok(false) if outcome.failed > 0 => {}
@@ -270,7 +288,7 @@ impl Outcome {
     }
 
     /// Counts a skipped test. `line` names the missing facility; `missing` lists those that a package provides.
-    fn stayed_away(&mut self, line: &str, missing: &[(&str, &str)]) {
+    fn count_not_run(&mut self, line: &str, missing: &[(&str, &str)]) {
         self.passed = self.passed.saturating_sub(1); // libtest knows only passed and failed
         match missing.iter().find(|(facility, _)| line.ends_with(&format!(" {facility}"))) {
             None => self.not_run.push(line.to_owned()),
@@ -302,7 +320,7 @@ impl Outcome {
     }
 }
 
-fn report(seed: u64, outcomes: &[Outcome]) -> Result<()> {
+fn report(options: &Options, outcomes: &[Outcome]) -> Result<()> {
     println!("\n{:<30} {:>7} {:>7} {:>8} {:>8}", "tier", "passed", "failed", "not run", "seconds");
     for outcome in outcomes {
         let (name, seconds) = (&outcome.name, outcome.seconds);
@@ -318,9 +336,11 @@ fn report(seed: u64, outcomes: &[Outcome]) -> Result<()> {
     }
     let passed: usize = outcomes.iter().map(|outcome| outcome.passed).sum();
     let failed: usize = outcomes.iter().map(|outcome| outcome.failed).sum();
-    println!("seed={seed} (again with: cargo xtask test --seed {seed})");
+    let (seed, full) = (options.seed, if options.full { " --full" } else { "" });
+    println!("seed={seed} (again with: cargo xtask test{full} --seed {seed})");
     let uninstalled: usize = outcomes.iter().map(|outcome| outcome.uninstalled).sum();
-    let away = if uninstalled > 0 { format!(", {uninstalled} not run for want of packages, which are named above") } else { String::new() };
+    let away =
+        if uninstalled > 0 { format!(", {uninstalled} not run because the packages named above are missing") } else { String::new() };
     println!("{passed} passed, {failed} failed{away}");
     // The line above must be the last one, so no error is printed after it.
     if failed + uninstalled > 0 {
@@ -354,7 +374,7 @@ mod tests {
         for name in SIMULATE.iter().chain(&START_CLUSTERS) {
             assert!(programs.iter().any(|program| program == name), "{name} is among {programs:?}");
         }
-        let [units, ..] = tiers().expect("tiers");
+        let [units, ..] = tiers(&BTreeSet::new()).expect("tiers");
         for name in ["explore", "suite", "properties", "log"] {
             assert!(units.calls[0].args.windows(2).any(|pair| pair == ["--test", name]), "{name} is in {:?}", units.calls[0].args);
         }
@@ -370,8 +390,8 @@ mod tests {
     #[test]
     fn a_missing_package_is_distinguished_from_a_feature_that_the_host_denies() {
         let mut outcome = Outcome { passed: 3, ..Outcome::default() };
-        outcome.stayed_away("syncs: this host lacks ptrace", &[("ptrace", "strace")]);
-        outcome.stayed_away("mounts: this host lacks mount", &[("ptrace", "strace")]);
+        outcome.count_not_run("syncs: this host lacks ptrace", &[("ptrace", "strace")]);
+        outcome.count_not_run("mounts: this host lacks mount", &[("ptrace", "strace")]);
         assert_eq!((outcome.passed, outcome.uninstalled), (1, 1));
         assert_eq!(outcome.not_run, ["syncs: this host lacks ptrace: package strace is not installed", "mounts: this host lacks mount"]);
     }

@@ -18,6 +18,16 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
+/// `cargo`, set up to build tests quickly.
+pub(crate) fn cargo_for_tests() -> Command {
+    let mut command = cargo();
+    if std::env::var_os("RUSTC_WRAPPER").is_none() {
+        command.env("RUSTC_WRAPPER", root().join("xtask/quick-rustc"));
+    }
+    command.env("MALLOC_CONF", "thp:always"); // huge pages for the compiler's allocator
+    command
+}
+
 /// The workspace's root.
 pub(crate) fn root() -> PathBuf {
     let xtask = std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);

@@ -1,6 +1,7 @@
 //! Simulates whole clusters from seeds. The case that a failed seed has shown is a named test below with explicit faults, because the seed itself
 //! gives another run when plans are drawn differently.
 
+use effort::share;
 use sim::{Cut, Effect, Fault, LinkQuality, Moment, Plan, Planned, Profile, Report, Rest, Target};
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
@@ -99,6 +100,9 @@ fn run_range(node_count: usize, seeds: u64) {
     let mut reached = sim::Reached::default();
     reports.iter().for_each(|report| reached.add(&report.reached));
     reached.counts().for_each(|(path, count)| println!("{count:>6} x {path}"));
+    if effort::is_quick() {
+        return assert!(sum(&reports, |r| r.acknowledged) > 0 && sum(&reports, |r| r.kills) > 0, "inconclusive");
+    }
     // If an event never happened, the range has not tested it.
     for (name, count) in counts.into_iter().filter(|(name, _)| !RARE.contains(name)) {
         assert!(sum(&reports, count) > 0, "inconclusive: {name} is 0");
@@ -114,12 +118,12 @@ fn run_range(node_count: usize, seeds: u64) {
 
 #[test]
 fn three_nodes_are_linearizable_under_random_faults() {
-    run_range(3, 150);
+    run_range(3, share(150));
 }
 
 #[test]
 fn five_nodes_are_linearizable_under_random_faults() {
-    run_range(5, 100);
+    run_range(5, share(100));
 }
 
 /// The default profile rarely draws such a seed.
@@ -134,41 +138,39 @@ fn keys_and_values_of_every_size_are_read_as_written() {
         longest_key = longest_key.max(report.longest_key);
         longest_value = longest_value.max(report.longest_value);
         too_long += report.too_long;
-        count >= 30 && (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX) && too_long > 0
+        count >= share(30) && (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX) && too_long > 0
     });
     assert!(has_all, "longest key {longest_key}, longest value {longest_value}, {too_long} appends refused because of their length");
+}
+
+/// Runs fresh seeds of a profile, and further ones until each count is above its minimum.
+fn run_profile(profile: Profile, minima: &[(Count, u64)]) {
+    let first = first_seed();
+    println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
+    let mut reports = Vec::new();
+    let is_conclusive = (first..first + 120).any(|seed| {
+        reports.push(run(&Plan::draw(seed, 3, profile)));
+        reports.len() >= share(60) && minima.iter().all(|(count, min)| sum(&reports, count) > *min)
+    });
+    assert!(is_conclusive, "inconclusive: {:?}", minima.iter().map(|(count, _)| sum(&reports, count)).collect::<Vec<_>>());
 }
 
 /// Every read of all accounts shows the same total, and the history of all transfers is judged as a whole.
 #[test]
 fn transfers_between_accounts_lose_nothing_under_random_faults() {
-    let first = first_seed();
-    println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
-    let reports: Vec<Report> = (first..first + 60).map(|seed| run(&Plan::draw(seed, 3, Profile::Bank))).collect();
-    let counts: [Count; 3] = [|r| r.committed, |r| r.checks_failed, |r| r.settled];
-    let [committed, refused, settled] = counts.map(|count| sum(&reports, count));
-    assert!(committed > 0 && refused > 0 && settled > 0, "inconclusive: {committed} committed, {refused} refused, {settled} settled");
+    run_profile(Profile::Bank, &[(|r| r.committed, 0), (|r| r.checks_failed, 0), (|r| r.settled, 0)]);
 }
 
 /// A follower's view is compared with the state at every position that it reaches.
 #[test]
 fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
-    let first = first_seed();
-    println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
-    let reports: Vec<Report> = (first..first + 60).map(|seed| run(&Plan::draw(seed, 3, Profile::Registry))).collect();
-    let followed = sum(&reports, |r| r.followed);
-    assert!(followed > 1_000, "inconclusive: {followed} updates");
+    run_profile(Profile::Registry, &[(|r| r.followed, 1_000)]);
 }
 
 /// After every entry of the log, what each client has in its memory is compared with the state.
 #[test]
 fn reads_from_memory_are_never_out_of_date_under_random_faults() {
-    let first = first_seed();
-    println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
-    let reports: Vec<Report> = (first..first + 60).map(|seed| run(&Plan::draw(seed, 3, Profile::Caches))).collect();
-    let cached = sum(&reports, |r| r.cached_reads);
-    assert!(cached > 1_000, "inconclusive: {cached} reads");
-    assert!(sum(&reports, |r| r.buffered_writes) > 0, "inconclusive: nothing was buffered");
+    run_profile(Profile::Caches, &[(|r| r.cached_reads, 1_000), (|r| r.buffered_writes, 0)]);
 }
 
 /// The only assumption about clocks: that of a client is at most 5 % slower than that of any node.
@@ -196,20 +198,20 @@ fn story(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
 #[test]
 fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults() {
     let (target, mut killed) = (Target::All, 0);
-    for seed in 1..=100 {
+    for seed in 1..=share(100) {
         let slow = Fault::SlowSyncs { target, sync_us: 200_000, count: 20 };
         let kill = Fault::Kill { target, moment: Moment::AtStep(seed % 12), down_us: 50_000 };
         let pause = Fault::Pause { target, for_us: 1_000_000 };
         killed += run(&story(seed, [(7_600_000, slow), (7_700_000, kill), (7_900_000, pause)])).effects[Effect::Killed];
     }
-    assert!(killed > 50, "{killed} were killed");
+    assert!(killed > share(50), "{killed} were killed");
 }
 
 /// Found by seeds 1000584 and 1001809 of an earlier plan: a node outside the majority was to be paused, but its disk had just interrupted its
 /// start. It started again and became the leader, and no client reached it.
 #[test]
 fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
-    for seed in 1..=20 {
+    for seed in 1..=share(20) {
         let cut = Fault::CrashLoop { target: Target::All, steps: vec![0, 0], down_us: 70_000 };
         let plan = story(seed, [(7_920_000, cut)]);
         let rest = vec![Rest::Paused; plan.node_count];
@@ -223,20 +225,20 @@ fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
 #[test]
 fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
     let mut refused = 0;
-    for seed in 1..=20 {
+    for seed in 1..=share(20) {
         let full = |places| (2_000_000, Fault::FullDisk { target: Target::BehindLeader(places), free: 20, for_us: 9_000_000 });
         let mut plan = story(seed, [full(1), full(2)]);
         (plan.workload.calls_per_s, plan.workload.padding_len) = (50, 60);
         refused += run(&plan).not_done;
     }
-    assert!(refused > 100, "{refused} calls met a full disk");
+    assert!(refused > share(100), "{refused} calls met a full disk");
 }
 
 /// Found by seed 2095235642 of an earlier plan (five nodes): a long value was in transit on a link with 20 KB a second at the end of the faults.
 /// It blocked the link for 45 s more, although the link was good by then.
 #[test]
 fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_faults() {
-    for seed in 1..=5 {
+    for seed in 1..=share(5) {
         let mut plan = story(seed, []);
         plan.network.links.fill(LinkQuality { bytes_per_ms: Some(20), ..LinkQuality::GOOD });
         (plan.workload.calls_per_s, plan.workload.padding_len) = (5, 900_000);
@@ -246,7 +248,7 @@ fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_fault
 
 #[test]
 fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
-    for seed in 1..=10 {
+    for seed in 1..=share(10) {
         let moved = Fault::Move { nodes: vec![2, 0, 1], exchange: seed % 2 == 0, down_us: vec![10_000 * seed; 3] };
         let report = run(&story(seed, [(3_000_000, moved)]));
         assert!(report.effects[Effect::AddressChanged] == 3 && report.effects[Effect::SeedAnswered] >= 2, "{report:?}");
@@ -257,7 +259,7 @@ fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
 /// refused because its disk was wiped.
 #[test]
 fn a_new_member_gets_another_address_if_the_log_gives_its_own_to_a_refused_one() {
-    for seed in 1..=10 {
+    for seed in 1..=share(10) {
         let wiped = Fault::Wipe { node: 2, down_us: 50_000 };
         let moved = Fault::Move { nodes: vec![1, 2], exchange: true, down_us: vec![50_000; 5] };
         let removed = Fault::RemoveMember { node: 1, away_us: 100_000 };
@@ -270,7 +272,7 @@ fn a_new_member_gets_another_address_if_the_log_gives_its_own_to_a_refused_one()
 #[test]
 fn the_level_rises_after_the_last_upgrade_and_a_pinned_one_leaves_the_way_back_open() {
     let install = |level| Fault::Install { order: vec![1, 2, 0], level, every_us: 400_000, down_us: 50_000 };
-    for seed in 1..=10 {
+    for seed in 1..=share(10) {
         let report = run(&story(seed, [(2_000_000, install(3)), (4_000_000, install(2))]));
         assert_eq!(report.effects[Effect::LevelRaised], 1, "{report:?}");
         assert!(report.effects[Effect::ProgramTooOld] > 0, "{report:?}");
@@ -282,7 +284,7 @@ fn the_level_rises_after_the_last_upgrade_and_a_pinned_one_leaves_the_way_back_o
 
 #[test]
 fn the_best_disk_that_is_left_begins_a_new_cluster_which_refuses_the_old_members() {
-    for seed in 1..=10 {
+    for seed in 1..=share(10) {
         let lost = Fault::LoseMajority { order: vec![1, 2, 0], down_us: 300_000, come_back: true };
         let report = run(&story(seed, [(4_000_000, lost)]));
         assert_eq!((report.effects[Effect::ClusterRecovered], report.effects[Effect::JoinedNewCluster]), (1, 2), "{report:?}");
@@ -306,30 +308,30 @@ fn a_second_new_cluster_refuses_the_members_of_the_first() {
 #[test]
 fn only_writes_that_no_disk_left_has_are_missing_after_the_loss_of_a_majority() {
     let mut lost_writes = 0;
-    for seed in 1..=10 {
+    for seed in 1..=share(10) {
         let cut = Fault::Cut { cut: Cut::Isolate(Target::Node(0)), for_us: 3_000_000 };
         let lost = Fault::LoseMajority { order: vec![1, 2, 0], down_us: 300_000, come_back: false };
         lost_writes += run(&story(seed, [(3_000_000, cut), (4_000_000, lost)])).effects[Effect::WriteLost];
     }
-    assert!(lost_writes > 10, "{lost_writes}");
+    assert!(lost_writes > share(10), "{lost_writes}");
 }
 
 #[test]
 fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
     let mut ended_alone = 0;
-    for seed in 1..=30 {
+    for seed in 1..=share(30) {
         let mut plan = Plan::draw(seed, 3, Profile::Default);
         plan.workload.weights.lease = 40;
         let report = run(&plan);
         ended_alone += report.reached.counts().filter(|(path, count)| *path == "a lease ends although nobody writes" && *count > 0).count();
     }
-    assert!(ended_alone > 10, "{ended_alone}");
+    assert!(ended_alone > share(10), "{ended_alone}");
 }
 
 /// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan of a quiet cluster.
 #[test]
 fn a_last_scan_that_the_end_of_a_lease_has_ended_is_made_again() {
-    for seed in 1..=200 {
+    for seed in 1..=share(200) {
         let mut plan = Plan::calm(seed, 3);
         plan.workload.weights.lease = 80;
         (plan.workload.bounds.view_bytes_max, plan.workload.bounds.page_bytes_max) = (1, 1);
@@ -339,7 +341,7 @@ fn a_last_scan_that_the_end_of_a_lease_has_ended_is_made_again() {
 
 #[test]
 fn a_quiet_cluster_elects_one_leader_and_keeps_it() {
-    for seed in 1..=20 {
+    for seed in 1..=share(20) {
         let report = run(&Plan::calm(seed, 3));
         assert_eq!((report.leader_changes, report.retries > 400), (1, false), "{report:?}");
         assert!(report.acknowledged > 30 && report.calls > 110, "{report:?}");

@@ -60,7 +60,7 @@ fn faults_that_wait_for_a_condition_reach_it() {
 /// Heartbeats wait behind appends that take seconds.
 #[test]
 fn slow_links_depose_no_leader() {
-    for seed in 1..=10 {
+    for seed in 1..=effort::share(10) {
         let mut plan = Plan::draw(seed, 3, Profile::Calm);
         plan.network.shared_line = true;
         plan.network.links.iter_mut().for_each(|link| link.bytes_per_ms = Some(256));

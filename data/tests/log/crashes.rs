@@ -176,7 +176,7 @@ impl RandomRuns {
 #[test]
 fn random_crashes_lose_nothing_and_invent_nothing() {
     let mut total = Counts::default();
-    for seed in 0..3000 {
+    for seed in 0..effort::share(3000) {
         let mut runs = RandomRuns::new(seed);
         let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             for _ in 0..6 {
@@ -201,7 +201,7 @@ fn random_crashes_lose_nothing_and_invent_nothing() {
     let Counts { saves, crashes, failures, kept, dropped, recoveries_cut_short, segments } = total;
     let runs = [(saves, 50_000), (crashes, 10_000), (failures, 2000), (segments, 8000)];
     let ends = [(kept, 500), (dropped, 500), (recoveries_cut_short, 1000)];
-    assert!(runs.iter().chain(&ends).all(|(count, least)| least <= count), "too little happened: {total:?}");
+    assert!(runs.iter().chain(&ends).all(|(count, least)| effort::share(*least) <= *count), "too little happened: {total:?}");
 }
 
 /// A fixed run: small and large saves through several segments, with slices in between. Ends at the first failure.
@@ -242,7 +242,7 @@ fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
     assert!(7 <= segments, "too few segments to show anything: {segments}");
     let all_steps = disk.steps();
     let mut cut_short = 0;
-    for steps in 0..all_steps {
+    for steps in effort::sample(0..all_steps) {
         let disk = new_disk();
         let (mut acknowledged, mut under_way) = (Content::new(), None);
         disk.stop_after(steps);
@@ -254,7 +254,7 @@ fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
             assert!(found == acknowledged || Some(&found) == under_way.as_ref(), "step {steps}, seed {seed}: {found:?}");
         }
     }
-    assert!(all_steps / 2 < cut_short, "few of {all_steps} steps were reached");
+    assert!(effort::share(all_steps / 2) < cut_short, "few of {all_steps} steps were reached");
 }
 
 /// Opens the log; every recovery cut short at one of its steps, and then finished, must come to the same.

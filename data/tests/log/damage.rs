@@ -54,7 +54,7 @@ fn flip_everything(disk: &FakeDisk, pattern: u8, stride: usize) {
     for segment in segments_in_use(disk) {
         let len = if segment == last_segment { last_offset } else { disk.content(&segment).expect("it is there").len() as u64 };
         let stride = if segment == FIRST_SEGMENT { stride } else { 1 };
-        for at in (0..len).step_by(stride) {
+        for at in effort::sample((0..len).step_by(stride)) {
             disk.flip(&segment, at, pattern);
             let (named, offset, damage) = refused(disk);
             disk.flip(&segment, at, pattern);

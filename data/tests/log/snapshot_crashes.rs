@@ -117,19 +117,18 @@ fn a_crash_at_any_step_of_a_snapshot_loses_nothing_that_was_acknowledged() {
     let healthy = new_disk();
     fixed_run(&healthy, &mut Known::new()).expect("nothing fails");
     let all_steps = healthy.steps();
-    let (mut cut_short, mut recoveries) = (0, 0);
-    for steps in 0..all_steps {
+    let mut recoveries = 0;
+    for steps in effort::sample(0..all_steps - new_disk().steps()) {
         let (disk, mut known) = (new_disk(), Known::new());
         disk.stop_after(steps);
-        cut_short += u64::from(fixed_run(&disk, &mut known).is_err());
+        assert!(fixed_run(&disk, &mut known).is_err(), "the run did not reach step {steps}");
         for (what, crash) in CRASHES {
             let disk = disk.fork();
             crash(&disk);
             recoveries += recover_through_crashes(&disk, &known, &format!("step {steps}, {what}"));
         }
     }
-    assert_eq!(cut_short + crate::common::new_disk().steps(), all_steps, "steps that the run did not reach");
-    assert!(5 * all_steps < recoveries, "{recoveries} recoveries were cut short");
+    assert!(effort::share(5 * all_steps) < recoveries, "{recoveries} recoveries were cut short");
 }
 
 /// Opens the disk; every recovery cut short at one of its steps, and then finished, must come to something that may be, and to the same
@@ -423,7 +422,7 @@ fn end_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Count
 #[test]
 fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
     let mut total = Counts::default();
-    for seed in 0..1000 {
+    for seed in 0..effort::share(1000) {
         let run = std::panic::catch_unwind(|| {
             let (mut rng, disk, mut known, mut counts) = (Rng::with_seed(seed), new_disk(), Known::new(), Counts::default());
             for _ in 0..6 {
@@ -443,7 +442,7 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
     let Counts { pending, beside_pending, given_up, failures, recoveries_cut_short, .. } = total;
     let enough = [(taken, 1500), (received, 500), (installed, 300), (trimmed, 500), (replaced, 2000), (pending, 2000)];
     let faults = [(beside_pending, 5000), (given_up, 200), (failures, 500), (recoveries_cut_short, 1000)];
-    assert!(enough.iter().chain(&faults).all(|(count, least)| least <= count), "too little happened: {total:?}");
+    assert!(enough.iter().chain(&faults).all(|(count, least)| effort::share(*least) <= *count), "too little happened: {total:?}");
 }
 
 impl Counts {

@@ -18,7 +18,7 @@ fn begin_save(log: &mut Log, hard_state: HardState, first: u64, entries: &[Vec<u
 fn tear_everywhere(log: &Log, with_batch: &Content) {
     let (segment, offset, len) = log.last_batch();
     let whole = log.disk.content(&segment).expect("the segment is there");
-    for torn_at in 0..=len {
+    for torn_at in effort::sample(0..=len) {
         let disk = log.disk.fork();
         disk.crash_tearing_at(torn_at);
         // Zeros at its end make a batch whole before its last byte is written.

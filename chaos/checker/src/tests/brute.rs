@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use effort::share;
 use fastrand::Rng;
 
 use super::bad::only;
@@ -197,15 +198,15 @@ pub(super) fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize)
 
 #[test]
 fn short_histories_get_the_verdict_of_a_brute_force_search() {
-    let (disagreements, linearizable) = disagreements(0..40_000);
-    assert!(disagreements.is_empty(), "{} of 40000, the first: {}", disagreements.len(), disagreements[0]);
-    assert!((10_000..30_000).contains(&linearizable), "{linearizable} of 40000 are linearizable: one side is hardly tested");
+    let (disagreements, linearizable) = disagreements(0..share(40_000));
+    assert!(disagreements.is_empty(), "{} disagree, the first: {}", disagreements.len(), disagreements[0]);
+    assert!((share(10_000)..share(30_000)).contains(&linearizable), "{linearizable} are linearizable: one side is hardly tested");
 }
 
 #[test]
 fn a_brute_force_search_confirms_the_reported_operations() {
     let mut violations = 0;
-    for seed in 400_000..420_000 {
+    for seed in (400_000..).take(share(20_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = workload(seed);
         let history = random(&mut rng, workload);
@@ -214,13 +215,13 @@ fn a_brute_force_search_confirms_the_reported_operations() {
         let lines: String = history.ops().iter().map(line).collect();
         assert!(!truth(&only(&history, &violation.ops)), "seed {seed} {workload:?}:\n{lines}{violation}");
     }
-    assert!(violations > 5000, "{violations} violations: hardly anything is tested");
+    assert!(violations > share(5000), "{violations} violations: hardly anything is tested");
 }
 
 /// For unique values the search must have the same result as the tiers that do not search.
 #[test]
 fn the_search_agrees_with_the_checks_that_need_no_search() {
-    for seed in 100_000..120_000 {
+    for seed in (100_000..).take(share(20_000)) {
         let mut rng = Rng::with_seed(seed);
         let history = random(&mut rng, WORKLOADS[usize::try_from(seed % 3).unwrap()]);
         let prepared = Prepared::new(&history);
@@ -234,7 +235,7 @@ fn the_search_agrees_with_the_checks_that_need_no_search() {
 #[test]
 fn invented_positions_do_not_make_a_bad_history_linearizable() {
     let mut passed = 0;
-    for seed in 200_000..260_000 {
+    for seed in (200_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
         let mut history = History::new();
@@ -247,14 +248,14 @@ fn invented_positions_do_not_make_a_bad_history_linearizable() {
             assert!(truth(&history), "seed {seed} {workload:?}: {:#?}", history.ops());
         }
     }
-    assert!(passed > 3000, "{passed} of 60000 pass: hardly anything is tested");
+    assert!(passed > share(3000), "{passed} pass: hardly anything is tested");
 }
 
 /// With positions the verdict must match all orders that agree with them, with writes of unknown outcome at every possible place.
 #[test]
 fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
     let [mut fits, mut open] = [0; 2];
-    for seed in 300_000..360_000 {
+    for seed in (300_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
         let mut history = History::new();
@@ -276,14 +277,14 @@ fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
         assert_eq!(matches!(witness, Witness::Fits), truth, "seed {seed} {workload:?}:\n{lines}");
         fits += usize::from(truth);
     }
-    assert!((3000..57_000).contains(&fits) && open < 1000, "{fits} of 60000 fit, {open} are open: one side is hardly tested");
+    assert!((share(3000)..share(57_000)).contains(&fits) && open < share(1000), "{fits} fit, {open} are open: one side is hardly tested");
 }
 
 /// Random versions, with and without positions: a history that some order explains must not be rejected.
 #[test]
 fn versions_that_are_possible_are_not_rejected() {
     let [mut fits, mut wrong] = [0; 2];
-    for seed in 500_000..560_000 {
+    for seed in (500_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let workload = WORKLOADS[usize::try_from(seed % 5).unwrap()];
         let with_positions = rng.bool();
@@ -304,7 +305,10 @@ fn versions_that_are_possible_are_not_rejected() {
         wrong += usize::from(by_answers == Verdict::Linearizable && verdict != Verdict::Linearizable);
         fits += usize::from(truth);
     }
-    assert!(fits > 3000 && wrong > 3000, "{fits} fit and {wrong} were wrong in what they told alone: hardly anything is tested");
+    assert!(
+        fits > share(3000) && wrong > share(3000),
+        "{fits} fit and {wrong} were wrong in what they told alone: hardly anything is tested"
+    );
 }
 
 fn counts_versions(call: &Call) -> bool {

@@ -18,7 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Runs a case with several seeds. `LAB_SEED` sets the first one, `LAB_SEEDS` their number. The printed seed repeats a failure.
 fn under_seeds(count: u64, case: impl Fn(u64)) {
     let asked = std::env::var("LAB_SEED").ok().and_then(|seed| seed.parse().ok());
-    let count = std::env::var("LAB_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(count);
+    let count = std::env::var("LAB_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(effort::share(count));
     let seeds = asked.map_or(1..=count, |seed| seed..=seed);
     for seed in seeds {
         println!("LAB_SEED={seed}");
