@@ -140,13 +140,13 @@ impl Watch<'_> {
         let began = Instant::now();
         loop {
             let call = self.call();
-            let (left, patience) =
+            let (left, silence_max) =
                 (wait.saturating_sub(began.elapsed()), self.clerk.options.timeout.saturating_add(Duration::from_millis(IDLE_MS.into())));
             let turn = Instant::now();
-            let answer = self.clerk.wait_for(call, left.min(patience.saturating_sub(self.waited))).transpose();
+            let answer = self.clerk.wait_for(call, left.min(silence_max.saturating_sub(self.waited))).transpose();
             self.waited += turn.elapsed();
             let Some(answer) = answer else {
-                if self.waited < patience {
+                if self.waited < silence_max {
                     return Ok(None);
                 }
                 self.clerk.give_up(call); // the next turn returns the error

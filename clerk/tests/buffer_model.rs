@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rules {
     AsTheyAre,
-    /// The buffer is written whoever has claimed the keys meanwhile.
+    /// The buffer is written even if another client has claimed the keys meanwhile.
     NoCheck,
     /// A client's write counts under each of its claims, not only under that of its buffer.
     AnyClaim,

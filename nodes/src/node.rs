@@ -22,7 +22,6 @@ pub struct Node {
     pub client_addr: String,
     /// `HOST:PORT` for the other members.
     pub peer_addr: String,
-    /// Its data directory.
     pub data_dir: PathBuf,
     /// The log of all its processes, one after the other.
     pub log_file: PathBuf,

@@ -325,7 +325,7 @@ encoded! {
         WriteFailed {
             /// Which one, counted from 0.
             write: u16,
-            /// Why.
+            /// What made it impossible.
             error: WriteError,
         } = 12,
         /// The lease does not exist, or has ended. Nothing changed.

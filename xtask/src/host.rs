@@ -184,8 +184,8 @@ fn systemd_works() -> bool {
 
 /// With seccomp, a strict container or Yama, strace starts and fails only when it attaches to a process that is not its child: so that is tried.
 fn strace_works() -> bool {
-    let Ok(mut stranger) = Command::new("sleep").arg("0.2").spawn() else { return false };
-    let attached = shell::output("strace", &["-f", "-o", "/dev/null", "-p", &stranger.id().to_string()]).is_some();
-    let _ = stranger.wait();
+    let Ok(mut unrelated) = Command::new("sleep").arg("0.2").spawn() else { return false };
+    let attached = shell::output("strace", &["-f", "-o", "/dev/null", "-p", &unrelated.id().to_string()]).is_some();
+    let _ = unrelated.wait();
     attached
 }

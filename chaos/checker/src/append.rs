@@ -6,7 +6,7 @@
 use crate::history::Call;
 use crate::model::{Does, Event, Key, Prepared};
 use crate::order;
-use crate::verdict::{Anomaly, Violation, Why, show, show_value};
+use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
 
 /// The append of a value.
@@ -150,7 +150,7 @@ impl Case<'_, '_> {
     fn cut(&self, words: &Words, read: usize) -> Result<Vec<(usize, usize)>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(cut) = words.cut(found(&self.events[read])) else {
-            return Err(self.violation(Anomaly::PhantomValue, &[id], &[Why::Of(id, "shows bytes that no call appended".into())]));
+            return Err(self.violation(Anomaly::PhantomValue, &[id], &[Explanation::Of(id, "shows bytes that no call appended".into())]));
         };
         let mut seen = vec![false; self.events.len()];
         let mut order = Vec::with_capacity(cut.len());
@@ -158,13 +158,13 @@ impl Case<'_, '_> {
             let index = match by {
                 By::Event(index) => index,
                 By::Refused(op) => {
-                    let why = Why::Of(id, "shows the value of an append that was refused".into());
+                    let why = Explanation::Of(id, "shows the value of an append that was refused".into());
                     return Err(self.violation(Anomaly::PhantomValue, &[id, op], &[why]));
                 }
             };
             if std::mem::replace(&mut seen[index], true) {
                 let append = self.events[index].id;
-                let why = Why::Of(id, format!("shows {} twice; it was appended once", self.word(index)));
+                let why = Explanation::Of(id, format!("shows {} twice; it was appended once", self.word(index)));
                 return Err(self.violation(Anomaly::Duplicate, &[id, append], &[why]));
             }
             order.push((index, len));
@@ -188,20 +188,20 @@ impl Case<'_, '_> {
         let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();
         let [one, other] = [one, other].map(|read| self.events[read].id);
         let mut ops = vec![one, other];
-        let mut why = vec![Why::Text(format!("Appends that both show in the same order, from the first: {common}"))];
+        let mut why = vec![Explanation::Text(format!("Appends that both show in the same order, from the first: {common}"))];
         for (read, order) in [one, other].into_iter().zip(&orders) {
             if let Some((append, _)) = order.get(common) {
                 ops.push(self.events[*append].id);
-                why.push(Why::Of(read, format!("then shows {}", self.word(*append))));
+                why.push(Explanation::Of(read, format!("then shows {}", self.word(*append))));
             }
         }
-        why.push(Why::Text("An append adds at the end, so a single copy cannot have shown both".into()));
+        why.push(Explanation::Text("An append adds at the end, so a single copy cannot have shown both".into()));
         self.violation(Anomaly::Fork, &ops, &why)
     }
 
     fn torn(&self, longest: usize, read: usize) -> Box<Violation> {
         let [longest, read] = [longest, read].map(|read| self.events[read].id);
-        self.violation(Anomaly::PhantomValue, &[read, longest], &[Why::Of(read, "shows only a part of an append".into())])
+        self.violation(Anomaly::PhantomValue, &[read, longest], &[Explanation::Of(read, "shows only a part of an append".into())])
     }
 
     /// `behind` comes after `ahead` in the order that the reads show, but had returned before `ahead` was called.
@@ -209,36 +209,36 @@ impl Case<'_, '_> {
         let [last, first] = [behind, ahead].map(|index| &self.events[index]);
         let is_append = |event: &Event<'_>| matches!(event.does, Does::Append { .. });
         let mut ops = vec![first.id, last.id];
-        let mut why = vec![Why::Before(last.id, first.id)];
+        let mut why = vec![Explanation::Before(last.id, first.id)];
         let anomaly = match (is_append(last), is_append(first)) {
             (true, true) => {
-                why.push(Why::Of(last.id, format!("comes after {} in every read that shows both", self.word(ahead))));
+                why.push(Explanation::Of(last.id, format!("comes after {} in every read that shows both", self.word(ahead))));
                 let both = self.events.iter().find(|event| len(event) > 0 && order.iter().map(|(_, len)| len).sum::<usize>() == len(event));
                 ops.extend(both.map(|event| event.id));
                 if shown[behind] { Anomaly::ReorderedWrites } else { Anomaly::LostWrite }
             }
             (true, false) if shown[behind] => {
-                why.push(Why::Of(first.id, format!("does not show {}", self.word(behind))));
+                why.push(Explanation::Of(first.id, format!("does not show {}", self.word(behind))));
                 let seen = self.events.iter().find(|event| len(event) > len(first));
                 if let Some(seen) = seen {
                     ops.push(seen.id);
-                    why.push(Why::Of(seen.id, "does".into()));
+                    why.push(Explanation::Of(seen.id, "does".into()));
                 }
                 Anomaly::StaleRead
             }
             (true, false) => {
-                why.push(Why::Of(first.id, format!("does not show {}, nor does any other read", self.word(behind))));
+                why.push(Explanation::Of(first.id, format!("does not show {}, nor does any other read", self.word(behind))));
                 Anomaly::LostWrite
             }
             (false, true) => {
-                why.push(Why::Of(last.id, format!("shows {} before any call appended it", self.word(ahead))));
+                why.push(Explanation::Of(last.id, format!("shows {} before any call appended it", self.word(ahead))));
                 Anomaly::PhantomValue
             }
             (false, false) => {
                 let (append, _) = order[self.count(order, first)];
                 ops.push(self.events[append].id);
-                why.push(Why::Of(last.id, format!("shows {}", self.word(append))));
-                why.push(Why::Of(first.id, format!("no longer does: it shows {}", show_value(Some(found(first))))));
+                why.push(Explanation::Of(last.id, format!("shows {}", self.word(append))));
+                why.push(Explanation::Of(first.id, format!("no longer does: it shows {}", show_value(Some(found(first))))));
                 Anomaly::NonMonotonicRead
             }
         };
@@ -251,7 +251,7 @@ impl Case<'_, '_> {
         order.iter().take_while(|(_, len)| left.checked_sub(*len).map(|less| left = less).is_some()).count()
     }
 
-    fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Why]) -> Box<Violation> {
+    fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
         Violation::new(self.prepared.history, anomaly, Some(self.prepared.keys[self.key]), ops, why)
     }
 }

@@ -7,7 +7,7 @@ use crate::history::Call;
 use crate::mixed::Mixed;
 use crate::model::{Does, Event, Key, Prepared};
 use crate::search::{Search, search};
-use crate::verdict::{Anomaly, OPS_MAX, Violation, Why, show, show_value};
+use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation, show, show_value};
 
 /// The limits of the searches for an explanation, which are few and small.
 const LIMITS: Limits = Limits { steps_max: 50_000, states_max: 50_000 };
@@ -145,13 +145,13 @@ fn name(
         if let Some(value) = saw(&end.does) {
             let from = writer(value);
             if value.is_some() && from.is_none() {
-                why.push(Why::Of(culprit, format!("found {}, which no call until then can have written", show_value(value))));
+                why.push(Explanation::Of(culprit, format!("found {}, which no call until then can have written", show_value(value))));
                 let key = end.does.key().map(|key| prepared.keys[key]);
                 let is_refused =
                     |write: &Call| write.key() == key && matches!(write, Call::Put { value: refused, .. } if Some(&refused[..]) == value);
                 if let Some(refused) = prepared.history.ops().iter().position(|op| op.refused_writes().iter().any(is_refused)) {
                     ops.push(refused);
-                    why.push(Why::Of(refused, "was refused".into()));
+                    why.push(Explanation::Of(refused, "was refused".into()));
                 }
                 break 'name Anomaly::PhantomValue;
             }
@@ -160,8 +160,8 @@ fn name(
             let rival = known().find(|event| matches!(event.does, Does::Cas { .. }) && saw(&event.does) == Some(value));
             if let (Some(rival), Does::Cas { .. }) = (rival, &end.does) {
                 ops.push(rival.id);
-                why.push(Why::Of(culprit, format!("found {} and put another value in its place", show_value(value))));
-                why.push(Why::Of(rival.id, "did the same".into()));
+                why.push(Explanation::Of(culprit, format!("found {} and put another value in its place", show_value(value))));
+                why.push(Explanation::Of(rival.id, "did the same".into()));
                 break 'name Anomaly::LostWrite;
             }
             // An earlier read that shows a later value.
@@ -172,9 +172,9 @@ fn name(
             });
             if let (Some((newer, write)), true) = (newer, end.does.only_reads()) {
                 ops.extend([newer.id, write.id]);
-                why.extend(from.map(|from| Why::Before(from.id, write.id)));
-                why.push(Why::Before(newer.id, culprit));
-                why.push(Why::Of(culprit, format!("found {} again", show_value(value))));
+                why.extend(from.map(|from| Explanation::Before(from.id, write.id)));
+                why.push(Explanation::Before(newer.id, culprit));
+                why.push(Explanation::Of(culprit, format!("found {} again", show_value(value))));
                 break 'name Anomaly::NonMonotonicRead;
             }
         }
@@ -190,14 +190,17 @@ fn name(
             });
             if let Some((rival, key, value)) = rival {
                 ops.push(rival);
-                why.push(Why::Of(culprit, format!("found {} under {} and replaced it", show_value(value), show(prepared.keys[key]))));
-                why.push(Why::Of(rival, "did the same".into()));
+                why.push(Explanation::Of(
+                    culprit,
+                    format!("found {} under {} and replaced it", show_value(value), show(prepared.keys[key])),
+                ));
+                why.push(Explanation::Of(rival, "did the same".into()));
             }
             break 'name Anomaly::TornRead;
         }
         let is_unseen = |event: &&&Event<'_>| event.precedes(end) && !event.does.only_reads() && !shown.contains(&event.id);
         let Some(write) = known().filter(is_unseen).max_by_key(|event| (event.end, event.id)) else {
-            why.push(Why::Of(culprit, "is not possible at any moment between its call and its return".into()));
+            why.push(Explanation::Of(culprit, "is not possible at any moment between its call and its return".into()));
             if key.is_none() {
                 // Scans that each show a write which another one misses, and these writes.
                 let scans = [end].into_iter().chain(core.iter().filter(|event| event.id != culprit && event.end != u64::MAX));
@@ -213,8 +216,8 @@ fn name(
             break 'name if is_read { Anomaly::NonMonotonicRead } else { Anomaly::PhantomValue };
         };
         ops.push(write.id);
-        why.push(Why::Before(write.id, culprit));
-        why.push(Why::Of(culprit, "has a result as if that had not happened".into()));
+        why.push(Explanation::Before(write.id, culprit));
+        why.push(Explanation::Of(culprit, "has a result as if that had not happened".into()));
         if is_seen(prepared, write) { Anomaly::StaleRead } else { Anomaly::LostWrite }
     };
     let anomaly = end.does.wrong_condition().unwrap_or(anomaly);
@@ -222,11 +225,11 @@ fn name(
     rest.sort_by_key(|event| std::cmp::Reverse(event.end));
     for event in rest.into_iter().take(OPS_MAX.saturating_sub(ops.len())) {
         if event.precedes(end) {
-            why.push(Why::Before(event.id, culprit));
+            why.push(Explanation::Before(event.id, culprit));
         }
         ops.push(event.id);
     }
-    why.push(Why::Text("No order within the intervals gives all of these results".into()));
+    why.push(Explanation::Text("No order within the intervals gives all of these results".into()));
     Violation::new(prepared.history, anomaly, key.map(|key| prepared.keys[key]), &ops, &why)
 }
 

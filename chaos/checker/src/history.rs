@@ -38,32 +38,19 @@ impl From<&str> for Name {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// The value of a key.
-    Get {
-        /// Which.
-        key: Vec<u8>,
-    },
+    Get { key: Vec<u8> },
     /// Writes a value.
-    Put {
-        /// Where.
-        key: Vec<u8>,
-        /// What.
-        value: Vec<u8>,
-    },
+    Put { key: Vec<u8>, value: Vec<u8> },
     /// Writes behind what is there; a missing key is made.
     Append {
-        /// Where.
         key: Vec<u8>,
         /// What is added.
         value: Vec<u8>,
     },
     /// Removes a key.
-    Delete {
-        /// Which.
-        key: Vec<u8>,
-    },
+    Delete { key: Vec<u8> },
     /// Writes `value` if the key now has `expect`; `None` expects no such key.
     Cas {
-        /// Where.
         key: Vec<u8>,
         /// What must be there.
         expect: Option<Vec<u8>>,
@@ -71,10 +58,7 @@ pub enum Call {
         value: Vec<u8>,
     },
     /// The values of several keys at one moment.
-    GetMany {
-        /// Which.
-        keys: Vec<Vec<u8>>,
-    },
+    GetMany { keys: Vec<Vec<u8>> },
     /// Does all writes at one moment if all checks hold, and otherwise none.
     Transaction {
         /// Keys, with what must be there; `None`: no such key.

@@ -69,12 +69,7 @@ pub enum LineError {
     Json(#[from] serde_json::Error),
     /// A field that such an operation must have.
     #[error("a {op} must have `{field}`")]
-    Missing {
-        /// Which operation.
-        op: &'static str,
-        /// Which field.
-        field: &'static str,
-    },
+    Missing { op: &'static str, field: &'static str },
     /// Bytes in two notations at once.
     #[error("both `{0}` and `{0}_b64`")]
     Twice(&'static str),

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use crate::append::{By, Words};
 use crate::history::Call;
 use crate::model::{Does, Event, Key, Prepared, over_before};
-use crate::verdict::{Anomaly, Violation, Why, show, show_value};
+use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
 
 pub(crate) struct Mixed<'a, 'h> {
@@ -109,7 +109,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let shown = self.shown(read)?;
         let (before, put) = (shown[at - 1], shown[at]);
         let [id, before_id, put_id] = [read, before, put].map(|index| self.events[index].id);
-        let mut why = vec![Why::Of(
+        let mut why = vec![Explanation::Of(
             id,
             format!("shows {} before {}, but the put of the second replaced everything before it", self.word(before), self.word(put)),
         )];
@@ -117,7 +117,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let other = longest.get(&Some(put)).copied().filter(|other| self.shown(*other).is_some_and(|shown| shown.contains(&before)));
         let Some(other) = other else { return Some(self.violation(Anomaly::PhantomValue, &ops, &why)) };
         ops.push(self.events[other].id);
-        why.push(Why::Of(self.events[other].id, "shows them in the other order".into()));
+        why.push(Explanation::Of(self.events[other].id, "shows them in the other order".into()));
         Some(self.violation(Anomaly::Fork, &ops, &why))
     }
 
@@ -126,7 +126,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
     fn cut(&self, read: usize, seen: &mut [usize]) -> Result<Vec<usize>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(cut) = self.words.cut(self.found(read)) else {
-            return Err(self.violation(Anomaly::PhantomValue, &[id], &[Why::Of(id, "shows bytes that no call wrote".into())]));
+            return Err(self.violation(Anomaly::PhantomValue, &[id], &[Explanation::Of(id, "shows bytes that no call wrote".into())]));
         };
         let mut shown: Vec<usize> = Vec::with_capacity(cut.len());
         let mut last_called: Option<usize> = None;
@@ -134,22 +134,26 @@ impl<'a, 'h> Mixed<'a, 'h> {
             let index = match by {
                 By::Event(index) => index,
                 By::Refused(op) => {
-                    let why = Why::Of(id, "shows the value of a write that was refused".into());
+                    let why = Explanation::Of(id, "shows the value of a write that was refused".into());
                     return Err(self.violation(Anomaly::PhantomValue, &[id, op], &[why]));
                 }
             };
             let write = self.events[index].id;
             if std::mem::replace(&mut seen[index], read) == read {
-                let why = Why::Of(id, format!("shows {} twice; it was written once", self.word(index)));
+                let why = Explanation::Of(id, format!("shows {} twice; it was written once", self.word(index)));
                 return Err(self.violation(Anomaly::Duplicate, &[id, write], &[why]));
             }
             if self.over(read, index) {
-                let why = [Why::Before(id, write), Why::Of(id, format!("shows {} before any call wrote it", self.word(index)))];
+                let why =
+                    [Explanation::Before(id, write), Explanation::Of(id, format!("shows {} before any call wrote it", self.word(index)))];
                 return Err(self.violation(Anomaly::PhantomValue, &[id, write], &why));
             }
             if let Some(before) = last_called.filter(|before| self.over(index, *before)) {
                 let first = self.events[before].id;
-                let why = [Why::Before(write, first), Why::Of(id, format!("shows {} after {}", self.word(index), self.word(before)))];
+                let why = [
+                    Explanation::Before(write, first),
+                    Explanation::Of(id, format!("shows {} after {}", self.word(index), self.word(before))),
+                ];
                 return Err(self.violation(Anomaly::ReorderedWrites, &[id, first, write], &why));
             }
             if last_called.is_none_or(|last| self.events[last].call <= self.events[index].call) {
@@ -166,18 +170,18 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();
         let reads = [one, other].map(|read| self.events[read].id);
         let mut ops = reads.to_vec();
-        let mut why = vec![Why::Text(format!("Writes that both show in the same order, from the first: {common}"))];
+        let mut why = vec![Explanation::Text(format!("Writes that both show in the same order, from the first: {common}"))];
         for (read, order) in reads.into_iter().zip(&orders) {
             if let Some(write) = order.get(common) {
                 ops.push(self.events[*write].id);
-                why.push(Why::Of(read, format!("then shows {}", self.word(*write))));
+                why.push(Explanation::Of(read, format!("then shows {}", self.word(*write))));
             }
         }
-        why.push(Why::Text("An append adds at the end, so a single copy cannot have shown both".into()));
+        why.push(Explanation::Text("An append adds at the end, so a single copy cannot have shown both".into()));
         self.violation(Anomaly::Fork, &ops, &why)
     }
 
-    fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Why]) -> Box<Violation> {
+    fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
         Violation::new(self.prepared.history, anomaly, Some(self.prepared.keys[self.key]), ops, why)
     }
 
@@ -191,7 +195,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
     }
 
     /// A write that a read misses: the anomaly, the operations that prove it, and the reasons.
-    pub(crate) fn missing(&self, op: usize) -> Option<(Anomaly, Vec<usize>, Vec<Why>)> {
+    pub(crate) fn missing(&self, op: usize) -> Option<(Anomaly, Vec<usize>, Vec<Explanation>)> {
         let read = self.index(op)?;
         let shown = self.shown(read)?;
         let base = self.base(&shown);
@@ -205,9 +209,9 @@ impl<'a, 'h> Mixed<'a, 'h> {
         });
         if let Some((other, write)) = more {
             let why = vec![
-                Why::Before(id(other), op),
-                Why::Of(id(other), format!("shows {}", self.word(write))),
-                Why::Of(op, format!("no longer does: it shows {}", show_value(Some(self.found(read))))),
+                Explanation::Before(id(other), op),
+                Explanation::Of(id(other), format!("shows {}", self.word(write))),
+                Explanation::Of(op, format!("no longer does: it shows {}", show_value(Some(self.found(read))))),
             ];
             return Some((Anomaly::NonMonotonicRead, vec![op, id(other), id(write)], why));
         }
@@ -219,13 +223,13 @@ impl<'a, 'h> Mixed<'a, 'h> {
                 && !shown.contains(write)
         };
         let write = (0..self.events.len()).filter(is_missing).max_by_key(|write| self.events[*write].end)?;
-        let mut why: Vec<Why> = base.map(|base| Why::Before(id(base), id(write))).into_iter().collect();
-        why.push(Why::Before(id(write), op));
-        why.push(Why::Of(op, format!("shows nothing of {}", self.word(write))));
+        let mut why: Vec<Explanation> = base.map(|base| Explanation::Before(id(base), id(write))).into_iter().collect();
+        why.push(Explanation::Before(id(write), op));
+        why.push(Explanation::Of(op, format!("shows nothing of {}", self.word(write))));
         let ops: Vec<usize> = [op, id(write)].into_iter().chain(base.map(id)).collect();
         let is_seen = self.reads().any(|other| self.shown(other).is_some_and(|shown| shown.contains(&write)));
         if !is_seen {
-            why.push(Why::Text("Nor does any other read".into()));
+            why.push(Explanation::Text("Nor does any other read".into()));
         }
         Some((if is_seen { Anomaly::StaleRead } else { Anomaly::LostWrite }, ops, why))
     }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use crate::history::Call;
 use crate::model::{Does, Event, Key, Prepared, over_before};
-use crate::verdict::{Anomaly, Violation, Why, show_value};
+use crate::verdict::{Anomaly, Explanation, Violation, show_value};
 use crate::{Judged, Refused};
 
 /// A value, with the indexes of its write and its reads.
@@ -74,7 +74,7 @@ impl<'h> Case<'_, 'h> {
             let zone = &mut zones[*zone];
             if self.over(index, zone.write) {
                 let (read, write) = (event.id, self.events[zone.write].id);
-                let why = [Why::Before(read, write), Why::Of(read, "read it before anybody wrote it".into())];
+                let why = [Explanation::Before(read, write), Explanation::Of(read, "read it before anybody wrote it".into())];
                 return Some(self.violation(Anomaly::PhantomValue, &[read, write], &why));
             }
             zone.is_read = true;
@@ -121,21 +121,21 @@ impl<'h> Case<'_, 'h> {
         let mut why = Vec::new();
         if let Some(old) = old {
             ops.extend([id(old.write), id(old.first_over), id(new.last_called)]);
-            why.push(Why::Before(id(old.first_over), id(new.last_called)));
+            why.push(Explanation::Before(id(old.first_over), id(new.last_called)));
             let (old, new) = (show_value(self.found(old.write)), show_value(self.found(new.write)));
-            why.push(Why::Text(format!("So {old} was there before {new}")));
+            why.push(Explanation::Text(format!("So {old} was there before {new}")));
         }
-        why.push(Why::Before(id(new.first_over), id(read)));
+        why.push(Explanation::Before(id(new.first_over), id(read)));
         let anomaly = if new.first_over != new.write {
-            why.push(Why::Of(id(new.first_over), format!("read {}", show_value(self.found(new.write)))));
+            why.push(Explanation::Of(id(new.first_over), format!("read {}", show_value(self.found(new.write)))));
             Anomaly::NonMonotonicRead
         } else if !new.is_read && !self.is_overwritten(zones, new) {
-            why.push(Why::Text(format!("No read ever showed {}", show_value(self.found(new.write)))));
+            why.push(Explanation::Text(format!("No read ever showed {}", show_value(self.found(new.write)))));
             Anomaly::LostWrite
         } else {
             Anomaly::StaleRead
         };
-        why.push(Why::Of(id(read), format!("still read {}", show_value(self.found(read)))));
+        why.push(Explanation::Of(id(read), format!("still read {}", show_value(self.found(read)))));
         self.violation(anomaly, &ops, &why)
     }
 
@@ -152,15 +152,15 @@ impl<'h> Case<'_, 'h> {
         let by = refused.iter().find(|(_, write)| matches!(write, Call::Put { value, .. } if value == found)).map(|(id, _)| *id);
         let like = if by.is_none() { self.prepared.most_like(self.key, found) } else { None };
         let mut why = vec![match by {
-            Some(_) => Why::Of(id, "read the value of a put that was refused".into()),
-            None => Why::Of(id, "read a value that no call wrote".into()),
+            Some(_) => Explanation::Of(id, "read the value of a put that was refused".into()),
+            None => Explanation::Of(id, "read a value that no call wrote".into()),
         }];
-        why.extend(like.map(|like| Why::Of(like, "wrote the most similar value".into())));
+        why.extend(like.map(|like| Explanation::Of(like, "wrote the most similar value".into())));
         let ops: Vec<usize> = [id].into_iter().chain(by).chain(like).collect();
         self.violation(Anomaly::PhantomValue, &ops, &why)
     }
 
-    fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Why]) -> Box<Violation> {
+    fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
         Violation::new(self.prepared.history, anomaly, Some(self.prepared.keys[self.key]), ops, why)
     }
 }

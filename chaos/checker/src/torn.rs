@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use crate::model::{Does, Event, Key, Prepared};
-use crate::verdict::{Anomaly, Violation, Why, show, show_value};
+use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 
 /// What the writes of a history can leave under its keys.
 struct Writes<'e, 'h> {
@@ -65,8 +65,8 @@ pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
             let (other, old) = transaction.does.parts().iter().filter_map(found).find(is_torn)?;
             let [key, other] = [key, other].map(|key| show(prepared.keys[key]));
             let why = [
-                Why::Of(transaction.id, format!("found {} under {other} and replaced it", show_value(old))),
-                Why::Of(
+                Explanation::Of(transaction.id, format!("found {} under {other} and replaced it", show_value(old))),
+                Explanation::Of(
                     read.id,
                     format!("shows {} under {key}, which was written at the same moment, and still the old state of {other}", show(value)),
                 ),

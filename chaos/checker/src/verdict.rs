@@ -158,7 +158,7 @@ impl fmt::Display for Violation {
 }
 
 /// A part of the proof.
-pub(crate) enum Why {
+pub(crate) enum Explanation {
     /// The first had returned before the second was called.
     Before(usize, usize),
     /// The first is an operation, the rest is said of it: "A saw ...".
@@ -169,7 +169,7 @@ pub(crate) enum Why {
 
 impl Violation {
     /// `ops`: the operations that prove it, the most important first.
-    pub(crate) fn new(history: &History, anomaly: Anomaly, key: Option<&[u8]>, ops: &[usize], why: &[Why]) -> Box<Violation> {
+    pub(crate) fn new(history: &History, anomaly: Anomaly, key: Option<&[u8]>, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
         let mut chosen: Vec<usize> = Vec::new();
         for op in ops {
             if !chosen.contains(op) && chosen.len() < OPS_MAX {
@@ -184,9 +184,9 @@ impl Violation {
         let mut sentences: Vec<String> =
             chosen.iter().map(|op| format!("{} (#{op}): {}.", label(op), describe(&history.ops()[*op], &about))).collect();
         sentences.extend(why.iter().map(|why| match why {
-            Why::Before(first, second) => format!("{} had returned before {} was called.", label(first), label(second)),
-            Why::Of(op, what) => format!("{} {what}.", label(op)),
-            Why::Text(what) => format!("{what}."),
+            Explanation::Before(first, second) => format!("{} had returned before {} was called.", label(first), label(second)),
+            Explanation::Of(op, what) => format!("{} {what}.", label(op)),
+            Explanation::Text(what) => format!("{what}."),
         }));
         let drawing = draw(history, &chosen, &about);
         Box::new(Violation { anomaly, key: key.map(Into::into), ops: chosen, sentences, drawing })

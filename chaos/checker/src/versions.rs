@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use crate::model::{Does, Event, Key, Prepared, over_before};
 use crate::order;
 use crate::place::Next;
-use crate::verdict::{Anomaly, OPS_MAX, Violation, Why};
+use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation};
 
 /// The effect of an event on the version of its key.
 struct Effect {
@@ -141,7 +141,7 @@ pub(crate) fn contradiction(prepared: &Prepared<'_>, key: Key, events: &[Event<'
         return None;
     }
     let violation =
-        |anomaly, ops: &[usize], why: &[Why]| Some(Violation::new(prepared.history, anomaly, Some(prepared.keys[key]), ops, why));
+        |anomaly, ops: &[usize], why: &[Explanation]| Some(Violation::new(prepared.history, anomaly, Some(prepared.keys[key]), ops, why));
     let writes: Vec<&Event<'_>> = events.iter().filter(|event| can_write(&event.does)).collect();
     let is_deleted = events.iter().any(|event| can_delete(&event.does));
     let mut sure: Vec<&Event<'_>> = events.iter().filter(|event| !event.maybe && effect(&event.does).writes).collect();
@@ -157,14 +157,14 @@ pub(crate) fn contradiction(prepared: &Prepared<'_>, key: Key, events: &[Event<'
         if *claimed > most {
             let ops: Vec<usize> =
                 [event.id].into_iter().chain(writes[..own].iter().rev().map(|write| write.id).take(OPS_MAX - 1)).collect();
-            let why = Why::Of(event.id, format!("says version {claimed}; no more than {most} writes can have happened by then"));
+            let why = Explanation::Of(event.id, format!("says version {claimed}; no more than {most} writes can have happened by then"));
             return violation(Anomaly::Duplicate, &ops, &[why]);
         }
         let over = sure.partition_point(|write| over_before(write.end, event.call));
         let least = (over as u64 + u64::from(effect.writes)).max(u64::from(effect.exists));
         if *claimed < least {
             let ops: Vec<usize> = [event.id].into_iter().chain(sure[..over].iter().rev().map(|write| write.id).take(OPS_MAX - 1)).collect();
-            let why = Why::Of(event.id, format!("says version {claimed}; no fewer than {least} writes had happened when it did"));
+            let why = Explanation::Of(event.id, format!("says version {claimed}; no fewer than {least} writes had happened when it did"));
             return violation(Anomaly::LostWrite, &ops, &[why]);
         }
     }
@@ -175,12 +175,12 @@ pub(crate) fn contradiction(prepared: &Prepared<'_>, key: Key, events: &[Event<'
     ranked.sort_unstable();
     if let Some(pair) = ranked.windows(2).find(|pair| pair[0].0 == pair[1].0 && !pair[0].0.1) {
         let [one, other] = [pair[0].1, pair[1].1].map(|index| events[index].id);
-        let why = Why::Text(format!("Both made version {}, and no version occurs twice", pair[0].0.0));
+        let why = Explanation::Text(format!("Both made version {}, and no version occurs twice", pair[0].0.0));
         return violation(Anomaly::Fork, &[one, other], &[why]);
     }
     let (behind, ahead) = order::contradiction(events, ranked)?;
     let [behind, ahead] = [behind, ahead].map(|index| &events[index]);
-    let says = |event: &Event<'_>| Why::Of(event.id, format!("says version {}", event.version.unwrap_or_default()));
-    let why = [Why::Before(behind.id, ahead.id), says(behind), says(ahead)];
+    let says = |event: &Event<'_>| Explanation::Of(event.id, format!("says version {}", event.version.unwrap_or_default()));
+    let why = [Explanation::Before(behind.id, ahead.id), says(behind), says(ahead)];
     violation(order::name(behind, ahead), &[ahead.id, behind.id], &why)
 }

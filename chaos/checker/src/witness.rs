@@ -10,7 +10,7 @@ use crate::limits::Limits;
 use crate::model::{Does, Event, Key, Model, Prepared};
 use crate::order;
 use crate::place::{Next, Placed, place};
-use crate::verdict::{Anomaly, Violation, Why, show_against, show_value};
+use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
 use crate::versions::{self, Ceiling, Known, Unplaced};
 
 /// The result.
@@ -72,7 +72,7 @@ impl<'h> Replay<'_, 'h> {
         let shares = |place: &usize| self.order[*place].0 == self.order[place - 1].0 && !self.order[*place].0.1;
         let place = (1..self.order.len()).find(shares)?;
         let [one, other] = [self.event(place - 1), self.event(place)];
-        let why = [Why::Text(format!("Both took effect at position {}: there are two logs", self.order[place].0.0))];
+        let why = [Explanation::Text(format!("Both took effect at position {}: there are two logs", self.order[place].0.0))];
         Some((self.violation(Anomaly::Fork, other.does.key(), &[one.id, other.id], &why), other.does.key()))
     }
 
@@ -81,9 +81,9 @@ impl<'h> Replay<'_, 'h> {
         let [behind, ahead] = [behind, ahead].map(|index| &self.prepared.events[index]);
         let [late, early] = [behind, ahead].map(|event| event.position.unwrap_or_default());
         let why = [
-            Why::Before(behind.id, ahead.id),
-            Why::Of(behind.id, format!("took effect at position {late}")),
-            Why::Of(ahead.id, format!("only at {early}")),
+            Explanation::Before(behind.id, ahead.id),
+            Explanation::Of(behind.id, format!("took effect at position {late}")),
+            Explanation::Of(ahead.id, format!("only at {early}")),
         ];
         Some((self.violation(order::name(behind, ahead), ahead.does.key(), &[ahead.id, behind.id], &why), ahead.does.key()))
     }
@@ -208,7 +208,7 @@ impl<'h> Replay<'_, 'h> {
             (Some(value), Some(Some(found))) => show_against(value, found),
             (value, _) => show_value(value),
         };
-        let mut why = vec![Why::Text(format!("In order of the positions, {was} was there"))];
+        let mut why = vec![Explanation::Text(format!("In order of the positions, {was} was there"))];
         let leaves = |does: &Does<'_>| match (does, found) {
             (Does::Put { value, .. } | Does::Cas { value, .. }, Some(Some(found))) => *value == found,
             (Does::Append { value, .. }, Some(Some(found))) => found.ends_with(value),
@@ -218,16 +218,16 @@ impl<'h> Replay<'_, 'h> {
         let source = self.prepared.events.iter().find(|other| other.id != event.id && other.does.on(key).any(leaves));
         let anomaly = match (found, source) {
             (Some(Some(found)), None) => {
-                why.push(Why::Of(event.id, "found a value that no call wrote".into()));
+                why.push(Explanation::Of(event.id, "found a value that no call wrote".into()));
                 if let Some(like) = self.prepared.most_like(key, found) {
                     ops.push(like);
-                    why.push(Why::Of(like, "wrote the most similar value".into()));
+                    why.push(Explanation::Of(like, "wrote the most similar value".into()));
                 }
                 Anomaly::PhantomValue
             }
             (_, source) => {
                 ops.extend(source.map(|source| source.id));
-                why.push(Why::Of(event.id, "has a result as if another value had been there".into()));
+                why.push(Explanation::Of(event.id, "has a result as if another value had been there".into()));
                 match source {
                     Some(source) if source.position > event.position => Anomaly::WrongPosition,
                     _ => Anomaly::StaleRead,
@@ -250,10 +250,10 @@ impl<'h> Replay<'_, 'h> {
             format!("says version {claimed}; after the writes before it the key was at a version from {least} to {most}")
         };
         let anomaly = if claimed > most { Anomaly::Duplicate } else { Anomaly::LostWrite };
-        self.violation(anomaly, Some(key), &ops, &[Why::Of(event.id, known)])
+        self.violation(anomaly, Some(key), &ops, &[Explanation::Of(event.id, known)])
     }
 
-    fn violation(&self, anomaly: Anomaly, key: Option<Key>, ops: &[usize], why: &[Why]) -> Box<Violation> {
+    fn violation(&self, anomaly: Anomaly, key: Option<Key>, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
         Violation::new(self.prepared.history, anomaly, key.map(|key| self.prepared.keys[key]), ops, why)
     }
 }

@@ -53,7 +53,7 @@ pub(crate) enum Event {
         incarnation: u64,
     },
     /// The operator looks for nodes that cannot find each other.
-    FindStrangers,
+    FindUnreached,
     /// An operator installs another program.
     Install {
         node: usize,

@@ -47,7 +47,7 @@ impl Ledger {
         let known = self.entries.len();
         self.add(id, state, entry);
         if known < self.entries.len() {
-            self.follow_level(state, entry);
+            self.update_level(state, entry);
         }
     }
 
@@ -255,7 +255,7 @@ impl Ledger {
         self.keys.retain(|_, history| !history.is_empty());
     }
 
-    fn follow_level(&mut self, state: &State, entry: &[u8]) {
+    fn update_level(&mut self, state: &State, entry: &[u8]) {
         let (header, payload) = (EntryHeader::decode(entry).expect("what was applied is an entry"), &entry[ENTRY_HEADER_LEN..]);
         match (header.kind, Command::decode(payload)) {
             (EntryKind::Membership, _) => self.levels.members(&decode_membership(payload).expect("what was applied is a membership")),

@@ -153,7 +153,7 @@ impl World {
         let connection = self.network.connection(from, to, way);
         connection.open(to_incarnation);
         let news = connection.link.greeted(Incarnation(to_incarnation), now);
-        self.follow_news(from, to, news);
+        self.report_peer_event(from, to, news);
         // The peer has just dialled, so it is up: this node need not wait before it dials back.
         let now = self.hosts[to].clock.instant(self.now_us);
         Way::ALL.into_iter().for_each(|way| self.network.connection(to, from, way).link.dial_now(now));
@@ -217,10 +217,10 @@ impl World {
         if was_up {
             tell!(self, "n{} is no longer connected to n{}: {way:?}, {end:?}", node + 1, peer + 1);
         }
-        self.follow_news(node, peer, news);
+        self.report_peer_event(node, peer, news);
     }
 
-    fn follow_news(&mut self, node: usize, peer: usize, news: Option<PeerEvent>) {
+    fn report_peer_event(&mut self, node: usize, peer: usize, news: Option<PeerEvent>) {
         if let Some(PeerEvent::ProcessGone) = news {
             tell!(self, "n{} learns that the process of n{} is gone", node + 1, peer + 1);
             let peer = self.hosts[peer].identity.node;

@@ -49,24 +49,24 @@ impl World {
     }
 
     /// After the end of the faults: restarts nodes with `--peer` if the running ones are in groups that know no address of each other.
-    pub(crate) fn connect_strangers(&mut self) {
-        self.after(STRANGERS_US, Event::FindStrangers);
+    pub(crate) fn connect_unreached(&mut self) {
+        self.after(STRANGERS_US, Event::FindUnreached);
         let is_member = |node: &usize| {
             let host = &self.hosts[*node];
             host.process.is_some() && !host.refused && !host.is_former && self.checker.members().contains(host.identity.node)
         };
-        let mut strangers: Vec<usize> = self.core.iter().copied().filter(is_member).collect();
-        strangers.sort_by_key(|node| !self.hosts[*node].wiped);
-        let Some(first) = strangers.pop() else { return };
+        let mut unreached: Vec<usize> = self.core.iter().copied().filter(is_member).collect();
+        unreached.sort_by_key(|node| !self.hosts[*node].wiped);
+        let Some(first) = unreached.pop() else { return };
         let mut found = vec![first];
         let mut next = 0;
-        while !strangers.is_empty() {
+        while !unreached.is_empty() {
             let Some(node) = found.get(next).copied() else {
-                let stranger = strangers.remove(0);
-                self.hosts[stranger].seed = Some(self.hosts[first].address);
-                self.kill(stranger, Death::Process, None);
-                self.start(stranger);
-                found.push(stranger);
+                let isolated = unreached.remove(0);
+                self.hosts[isolated].seed = Some(self.hosts[first].address);
+                self.kill(isolated, Death::Process, None);
+                self.start(isolated);
+                found.push(isolated);
                 continue;
             };
             next += 1;
@@ -74,8 +74,8 @@ impl World {
                 continue; // the others may refuse it, so they do not find each other through it
             }
             let knows = |node, peer: usize| self.expected_address(node, peer) == Some(self.hosts[peer].address);
-            let (known, others) = strangers.into_iter().partition(|other| knows(node, *other) || knows(*other, node));
-            strangers = others;
+            let (known, others) = unreached.into_iter().partition(|other| knows(node, *other) || knows(*other, node));
+            unreached = others;
             found.extend::<Vec<usize>>(known);
         }
     }

@@ -44,7 +44,7 @@ impl World {
                 self.apply_rest(node);
             }
         }
-        self.after(0, Event::FindStrangers);
+        self.after(0, Event::FindUnreached);
         self.hasten_messages(self.now_us + LinkQuality::GOOD.jitter_us);
         self.mended();
         self.call_after_faults();

@@ -152,7 +152,7 @@ impl World {
             Event::Ended { node, incarnation, gone, to_incarnation } => self.ended(node, incarnation, gone, to_incarnation),
             Event::Progress { parcel } => self.progress(&parcel),
             Event::GreetSeed { node, incarnation } => self.greet_seed(node, incarnation),
-            Event::FindStrangers => self.connect_strangers(),
+            Event::FindUnreached => self.connect_unreached(),
             Event::Install { node, level, down_us } => self.install(node, level, down_us),
             Event::ShutOut { node, peer } => self.shut_out(node, peer),
             Event::GreetAgain { node, peer } => {

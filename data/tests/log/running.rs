@@ -133,14 +133,14 @@ fn a_full_disk_is_detected_while_the_current_segment_still_accepts_saves() {
     let mut log = Log::new();
     log.disk.set_space(Some(70 << 10));
     while log.store.needs_prepare() && !log.store.no_space() {
-        log.store.prepare_slice().expect("want of space ahead is no failure");
+        log.store.prepare_slice().expect("a full disk is no failure");
     }
     assert!(!log.store.no_space(), "4 KiB had room");
     while segments_in_use(&log.disk).len() < 2 {
         log.append(&[1; 900]);
     }
     assert!(!log.store.no_space());
-    log.store.prepare_slice().expect("want of space ahead is no failure");
+    log.store.prepare_slice().expect("a full disk is no failure");
     assert!(log.store.no_space());
     log.append(b"still taken");
     log.disk.set_space(None);
@@ -167,7 +167,7 @@ fn full() -> (Log, Vec<u8>) {
 fn prepare(store: &mut Store<FakeDisk>) {
     for _ in 0..100 {
         if store.needs_prepare() {
-            store.prepare_slice().expect("want of space is no failure");
+            store.prepare_slice().expect("a full disk is no failure");
         }
     }
 }

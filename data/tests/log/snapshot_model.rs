@@ -226,7 +226,7 @@ pub(crate) struct Node<'a> {
     pub(crate) untaken: Option<(EntryId, Vec<u8>)>,
     /// The file of the snapshot that is being received.
     pub(crate) incoming: Option<(EntryId, Vec<u8>)>,
-    /// Snapshots given up for want of space.
+    /// Snapshots aborted on a full disk.
     pub(crate) given_up: u64,
 }
 

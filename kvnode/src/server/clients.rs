@@ -81,12 +81,12 @@ impl Server {
             return; // The connections of the last run are not all closed yet.
         }
         // While the output of all clients is at its limit, clients that do not read get less time.
-        let patience = if self.network.is_output_full() { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
+        let stalled_max = if self.network.is_output_full() { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
         let peer_silent_max = self.links.peer_silent_max();
         let closing: Vec<(ConnectionKey, CloseReason)> = self
             .network
             .iter()
-            .filter_map(|(key, connection)| Some((key, timeout_reason(connection, patience, peer_silent_max, now)?)))
+            .filter_map(|(key, connection)| Some((key, timeout_reason(connection, stalled_max, peer_silent_max, now)?)))
             .collect();
         for (key, reason) in closing {
             self.network.close_later(key, reason);
@@ -115,7 +115,7 @@ impl Server {
 }
 
 /// Why a connection has timed out, if it has.
-fn timeout_reason(connection: &Connection, patience: Duration, peer_silent_max: Duration, now: Instant) -> Option<CloseReason> {
+fn timeout_reason(connection: &Connection, stalled_max: Duration, peer_silent_max: Duration, now: Instant) -> Option<CloseReason> {
     let late = |since: Instant, max: Duration| now.duration_since(since) >= max;
     let bad = |what: &str| Some(CloseReason::Violation(what.to_owned()));
     let client = match &connection.state {
@@ -129,7 +129,7 @@ fn timeout_reason(connection: &Connection, patience: Duration, peer_silent_max: 
         return Some(CloseReason::Idle); // a request that has begun may take longer
     }
     let output = &connection.stream.output;
-    let max = if output.len() > CLIENT_SMALL_REPLY_LEN { patience } else { CLIENT_STALLED_MAX };
+    let max = if output.len() > CLIENT_SMALL_REPLY_LEN { stalled_max } else { CLIENT_STALLED_MAX };
     if output.waiting_since().is_some_and(|since| late(since, max)) {
         return bad("it does not read its replies");
     }

@@ -138,7 +138,7 @@ fn a_reply_to_a_message_that_was_never_sent_is_ignored() {
 #[test]
 fn nodes_outside_the_membership_do_not_count() {
     let mut cluster = lone(RoleName::Candidate, 5, Start::default());
-    [8, 9].into_iter().for_each(|stranger| cluster.step(1, stranger, vote_reply(1, true)));
+    [8, 9].into_iter().for_each(|non_member| cluster.step(1, non_member, vote_reply(1, true)));
     assert_eq!(cluster.raft(1).role(), RoleName::Candidate);
     assert_ignores(settled_leader(3, Start::default()), 9, accepted(1, 1));
 }

@@ -22,7 +22,7 @@ fn expect_closed(cluster: &Cluster, peer: bool, bytes: &[u8]) {
     // There may also be a summary line for connections of the same second, or a line about a slow disk.
     let others = ["more connections for what they sent", "a sync took"];
     let new: Vec<&str> = log.lines().skip(before).filter(|line| !others.iter().any(|other| line.contains(other))).collect();
-    assert!(new.len() <= 1, "one line per stranger, not {}:\n{}", new.len(), new.join("\n"));
+    assert!(new.len() <= 1, "one line per connection, not {}:\n{}", new.len(), new.join("\n"));
 }
 
 /// Expects a new log line of n1.

@@ -262,7 +262,7 @@ fn http_wants_a_certificate_and_leads_to_the_leader_with_tls() {
     }
     for path in ["livez", "kv/a"] {
         let response = String::from_utf8(curl(0, path, &["--include"]).stdout).expect("text");
-        assert!(response.contains("Connection: close"), "a stranger cannot keep a connection: {response}");
+        assert!(response.contains("Connection: close"), "a client without a certificate cannot keep a connection: {response}");
     }
     let metrics = String::from_utf8(curl(0, "metrics", &with).expect_code(0).stdout).expect("text");
     let refused = metrics.lines().find_map(|line| line.strip_prefix("kvnode_refused_connections_total ")?.parse().ok());

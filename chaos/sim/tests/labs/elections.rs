@@ -68,12 +68,12 @@ fn r_a3_there_is_a_leader_whichever_three_of_seven_are_cut_off() {
 /// Not in the lab, which only cuts both directions of a link and never slows one down.
 #[test]
 fn a_leader_cut_off_in_one_direction_is_replaced() {
-    for deaf in [true, false] {
+    for cuts_incoming in [true, false] {
         under_seeds(10, |seed| {
             let mut cluster = cluster(seed, 3);
             let first = cluster.one_leader();
             for peer in (0..3).filter(|peer| *peer != first) {
-                let (from, to) = if deaf { (peer, first) } else { (first, peer) };
+                let (from, to) = if cuts_incoming { (peer, first) } else { (first, peer) };
                 cluster.cut_one_way(from, to);
             }
             // It receives no messages, and claims to lead until check-quorum makes it step down.
