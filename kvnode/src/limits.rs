@@ -200,3 +200,6 @@ pub(crate) const ELECTION_ROOM_BYTES: u64 = 4 << 10;
 
 /// After this many ticks without a save the log is sealed.
 pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
+
+/// The pause between two greetings to an address of `--peer`, in microseconds.
+pub const SEED_RETRY_US: u64 = 1_000_000;

@@ -2,6 +2,7 @@
 //! operator starts them with `--peer`.
 
 use kvnode::Node;
+use kvnode::limits::SEED_RETRY_US;
 
 use crate::addresses::Address;
 use crate::effects::Effect;
@@ -9,9 +10,6 @@ use crate::event::{Death, Event};
 use crate::network::Way;
 use crate::trace::tell;
 use crate::world::World;
-
-/// The interval of greetings to the address of `--peer`, as in the server.
-const SEED_RETRY_US: u64 = 1_000_000;
 
 /// The interval at which the operator looks for nodes that cannot find each other.
 const STRANGERS_US: u64 = 1_000_000;

@@ -11,11 +11,7 @@ use wire::{Hello, PeerHello, Refused, RefusedReason};
 use crate::address::Address;
 use crate::exit::{Exit, Failure, OrExit};
 use crate::join::greet;
-
-/// The pause after the first attempt. Each later one is twice as long.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+use crate::limits::SEED_RETRY_US;
 
 #[derive(Default)]
 pub(super) struct Seeds {
@@ -78,7 +74,6 @@ impl Seeds {
 }
 
 fn greet_until_answered(address: &Address, hello: &Hello, tls: Option<&tls::Client>, or_plain: bool, answers: &Sender<Answer>) {
-    let mut pause = PAUSE_MIN;
     for attempt in 0.. {
         let tls = tls.filter(|_| !or_plain || attempt % 2 == 0);
         let outcome = greet(address, &address.host(), hello, tls, wire::decode_peer_welcome).and_then(|(answer, socket)| {
@@ -97,8 +92,7 @@ fn greet_until_answered(address: &Address, hello: &Hello, tls: Option<&tls::Clie
             return;
         }
         // sleeps because there is no notification when the address begins to answer
-        std::thread::sleep(pause);
-        pause = PAUSE_MAX.min(2 * pause);
+        std::thread::sleep(Duration::from_micros(SEED_RETRY_US));
     }
 }
 
