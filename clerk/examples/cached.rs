@@ -1,5 +1,7 @@
 //! What a cache costs and brings: `cargo run --release -p clerk --example cached -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
 
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -45,8 +47,31 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             }
         }
         println!("a write: median {:?}; of a key in {count} caches: {:?}", median(plain), median(waiting));
+        drop(caches);
+        println!("one byte to each of {count} threads and back, without kvraft: {:?}", bare_round(count)?);
     }
     Ok(())
+}
+
+/// What this machine needs to ask so many idle clients over TCP and to get their answers: the least that such a write can take longer.
+fn bare_round(count: usize) -> io::Result<Duration> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut sockets = Vec::new();
+    for _ in 0..count {
+        sockets.push(TcpStream::connect(listener.local_addr()?)?);
+        let (mut echo, _) = listener.accept()?;
+        thread::spawn(move || while echo.read_exact(&mut [0]).and_then(|()| echo.write_all(&[0])).is_ok() {});
+    }
+    let mut times = Vec::new();
+    for _ in 0..WRITES {
+        // sleeps because the caches, too, are idle before each write
+        thread::sleep(BETWEEN_WRITES);
+        let began = Instant::now();
+        sockets.iter_mut().try_for_each(|socket| socket.write_all(&[0]))?;
+        sockets.iter_mut().try_for_each(|socket| socket.read_exact(&mut [0]))?;
+        times.push(began.elapsed());
+    }
+    Ok(median(times))
 }
 
 /// Reads all keys again and again, and returns how long each time took.

@@ -13,6 +13,10 @@ pub const CACHED_BYTES_MAX: usize = 16 << 20;
 /// Such a write is answered *busy* after this time, in microseconds: a client that heard nothing for longer would go to other nodes.
 pub const CACHED_WAIT_US_MAX: u64 = 300_000;
 
+/// A client that has stopped using its cache learns of the end of its claim after this time at the earliest, in microseconds. So the reply to the
+/// writer does not compete with one to every cache.
+pub const UNUSED_CLAIM_PACE_US: u64 = 10_000;
+
 /// Caches that one entry ends.
 pub const ENDED_CACHES_MAX: usize = 1_024;
 

@@ -150,7 +150,8 @@ impl<D: Disk> Node<D> {
                 self.requests.watches.claim_changed(claim);
             }
         }
-        claims.first().map(|(_, token)| *token)
+        // Clients confirm in about the order in which they were told. A write that waited for the first would be handled again after each.
+        claims.last().map(|(_, token)| *token)
     }
 
     /// Whether writers wait for the end of claims of such keys. Who wants to cache them comes after the writers.
@@ -294,8 +295,9 @@ impl<D: Disk> Node<D> {
             let writes = self.requests.cached.unused(claim.1);
             self.write_again(writes);
         }
-        let wanted = ReadQuery::Claim(claim);
-        self.requests.watches.wait(request, wanted, is_decided, u64::from(wait_ms) * 1000, self.replica.clock.now_us);
+        let pace_us = if unused && !is_decided { limits::UNUSED_CLAIM_PACE_US } else { 0 };
+        let (wait_us, now_us) = (u64::from(wait_ms) * 1000, self.replica.clock.now_us);
+        self.requests.watches.wait_at_least(pace_us, request, ReadQuery::Claim(claim), is_decided, wait_us, now_us);
         None
     }
 

@@ -78,10 +78,23 @@ impl Watches {
 
     /// Adds a watch. `is_changed`: there are changes after its position already, or the claim does not wait. Otherwise there are none up to `applied`.
     pub(crate) fn wait(&mut self, request: RequestId, wanted: ReadQuery, is_changed: bool, wait_us: u64, now_us: u64) {
+        let pace_us = if let ReadQuery::Changes(..) = wanted { self.replies.pace_us(now_us) } else { 0 };
+        self.wait_at_least(pace_us, request, wanted, is_changed, wait_us, now_us);
+    }
+
+    /// Like `wait`, but a change is reported `pace_us` from now at the earliest.
+    pub(crate) fn wait_at_least(
+        &mut self,
+        pace_us: u64,
+        request: RequestId,
+        wanted: ReadQuery,
+        is_changed: bool,
+        wait_us: u64,
+        now_us: u64,
+    ) {
         self.last_id += 1;
         let id = self.last_id;
         let wait_us = wait_us.min(WATCH_WAIT_US_MAX);
-        let pace_us = if let ReadQuery::Changes(..) = wanted { self.replies.pace_us(now_us) } else { 0 };
         let paced_us = now_us + wait_us.min(pace_us);
         let due_us = if is_changed { paced_us } else { now_us + wait_us };
         match &wanted {
