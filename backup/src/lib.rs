@@ -88,8 +88,8 @@ impl From<SnapshotDamage> for Error {
     }
 }
 
-/// Reads a whole backup. The keys are in byte order, each once; they count only if this succeeds.
-pub fn read(mut file: impl Read, mut each: impl FnMut(&KeyImage<'_>)) -> Result<Summary, Error> {
+/// Reads a whole backup. `each` gets its position and a key. The keys are in byte order, each once; they count only if this succeeds.
+pub fn read(mut file: impl Read, mut each: impl FnMut(Index, &KeyImage<'_>)) -> Result<Summary, Error> {
     let (mut decoder, mut bytes) = (SnapshotDecoder::of_any_cluster(), vec![0; READ_LEN]);
     let (mut content, mut keys, mut last_key) = (Vec::new(), 0, Vec::new());
     loop {
@@ -100,6 +100,10 @@ pub fn read(mut file: impl Read, mut each: impl FnMut(&KeyImage<'_>)) -> Result<
         };
         decoder.push(&bytes[..len])?;
         content.append(&mut decoder.take_content());
+        let position = decoder.meta().map_or(Index(0), |meta| meta.last.index);
+        if POSITION_MAX < position.0 {
+            return Err(Error::NotABackup);
+        }
         let mut at = 0;
         // The checksums are right, so other content than keys was written on purpose, for example in the snapshot of a node.
         while let Some((record, len)) = decode_record(&content[at..]).map_err(|_| Error::NotABackup)? {
@@ -107,7 +111,7 @@ pub fn read(mut file: impl Read, mut each: impl FnMut(&KeyImage<'_>)) -> Result<
             if *key.key <= last_key[..] {
                 return Err(Error::NotABackup);
             }
-            each(&key);
+            each(position, &key);
             last_key.clear();
             last_key.extend_from_slice(key.key);
             keys += 1;
@@ -117,7 +121,7 @@ pub fn read(mut file: impl Read, mut each: impl FnMut(&KeyImage<'_>)) -> Result<
     }
     let Some(cluster_id) = decoder.cluster_id() else { return Err(Error::NotABackup) }; // shorter than a header
     let SnapshotMeta { last, time_ms } = decoder.end()?;
-    if !content.is_empty() || POSITION_MAX < last.index.0 {
+    if !content.is_empty() {
         return Err(Error::NotABackup);
     }
     Ok(Summary { cluster_id, position: last.index, time_ms, keys, bytes: decoder.len() })
@@ -140,7 +144,7 @@ mod tests {
     }
 
     fn read_all(file: &[u8]) -> Result<Summary, Error> {
-        read(file, |_| {})
+        read(file, |_, _| {})
     }
 
     #[test]
@@ -148,7 +152,7 @@ mod tests {
         let names: [&[u8]; 5] = [b"\0", b"a", b"ab", b"b", b"\xff"];
         let (written, file) = backup(&names);
         let mut found = Vec::new();
-        let summary = read(&file[..], |key| {
+        let summary = read(&file[..], |_, key| {
             assert_eq!(*key, image(key.key));
             found.push(key.key.to_vec());
         });

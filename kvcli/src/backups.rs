@@ -58,7 +58,7 @@ pub(crate) fn run(args: BackupArgs, settings: &Settings) -> Result<(), Failure> 
 
 fn verify(path: &Path) -> Result<Summary, Failure> {
     let file = File::open(path).with_context(|| format!("cannot read {}", shown(path))).map_err(Failure::Local)?;
-    backup::read(file, |_| {}).map_err(|error| match error {
+    backup::read(file, |_, _| {}).map_err(|error| match error {
         backup::Error::Io(error) => Failure::Local(anyhow::Error::new(error).context(format!("cannot read {}", shown(path)))),
         error => Failure::No(format!("{} cannot be restored: {error}", shown(path))),
     })

@@ -7,13 +7,14 @@ use std::io::Read;
 
 use data::{Disk, Identity, InitError, Options, Store};
 use raft::{EntryId, HardState, Index};
+use wire::image::KeyImage;
 use wire::{Announce, Member, MemberRole};
 
 use crate::error::{NodeError, TooOld};
 use crate::limits::{Bounds, RESTORED_POSITIONS, SLICE_BYTES_MAX};
 use crate::node::load;
 use crate::state::image::{ImageEncoder, SliceStatus};
-use crate::state::keyspace::Slot;
+use crate::state::keyspace::Keyspace;
 use crate::state::members::Members;
 use crate::state::{Applied, State};
 
@@ -50,10 +51,15 @@ impl Survivor {
 
     /// Reads a backup.
     pub fn restored(file: impl Read) -> Result<(Survivor, backup::Summary), backup::Error> {
-        let mut slots = Vec::new();
-        let summary = backup::read(file, |image| slots.push((image.key.into(), Slot::restored(image, None))))?;
-        let position = Index(summary.position.0 + RESTORED_POSITIONS);
-        Ok((Survivor { state: State::restored(slots, summary.position, position), hard_state: HardState::default() }, summary))
+        let new_position = |saved: Index| Index(saved.0 + RESTORED_POSITIONS);
+        let mut keyspace = Keyspace::default();
+        let summary = backup::read(file, |saved, image| {
+            // A transaction that checks `unchanged-since` with a position of the old cluster must fail.
+            let is_added = keyspace.restore(&KeyImage { modified: new_position(saved), ..*image }, None);
+            assert!(is_added, "the keys of a backup are in order");
+        })?;
+        let state = State::restored(keyspace, summary.position, new_position(summary.position));
+        Ok((Survivor { state, hard_state: HardState::default() }, summary))
     }
 
     /// Whether it can hold data: its cluster was complete once, or it was restored and has never run.

@@ -7,11 +7,14 @@ pub(crate) mod history; // the latest changes of keys
 pub(crate) mod image; // conversion to and from the content of a snapshot
 pub(crate) mod key; // a key that is quick to compare
 pub(crate) mod keyspace; // keys, and what writes do to them
+mod leaf; // adjacent keys and values in one piece of memory
 pub(crate) mod leases; // leases, and which keys belong to them
 pub(crate) mod locks; // named locks, and who waits for them
+mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
 pub(crate) mod sessions; // makes a repeated call run only once
+mod slot; // the value, version and lease of a key
 pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
 
@@ -23,10 +26,7 @@ use wire::{LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
 use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
-use key::Key;
-use keyspace::{Keyspace, Slot};
-use leases::Leases;
-use locks::Locks;
+use keyspace::Keyspace;
 use members::Members;
 use sessions::{Admission, Sessions};
 use users::Users;
@@ -98,14 +98,12 @@ pub enum WriteResult {
 impl State {
     /// The state of a new cluster with the keys of a backup. Nobody is a member or a user yet, and nobody has a session, a lease or a lock.
     ///
-    /// `saved` is the position of the backup, `position` that of the new state. All keys were last modified there: a transaction that checks
-    /// `unchanged-since` with a position of the old cluster must fail.
-    pub(crate) fn restored(mut slots: Vec<(Key, Slot)>, saved: Index, position: Index) -> State {
-        slots.iter_mut().for_each(|(_, slot)| slot.modified = position);
+    /// `saved` is the position of the backup, `position` that of the new state.
+    pub(crate) fn restored(keyspace: Keyspace, saved: Index, position: Index) -> State {
         // An entry raises a version by one at most. So no key, also no deleted one, had a higher version than its position.
         let deleted_version_max = saved.0;
         State {
-            keyspace: Keyspace::restore(slots, Leases::default(), Locks::default(), deleted_version_max),
+            keyspace: keyspace.with_deleted_version_max(deleted_version_max),
             // Sessions of the old cluster are refused. Those of new clients are born at `position` or later.
             sessions: Sessions::with_horizon(Index(position.0 - 1)),
             position: SnapshotMeta { last: EntryId { index: position, term: Term(0) }, time_ms: 0 },

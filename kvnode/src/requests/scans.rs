@@ -72,7 +72,7 @@ impl Scans {
         let (keys_only, page_bytes_max) = (open.range.keys_only, self.page_bytes_max);
         let left = &mut open.left;
         let slice = keyspace.read_view(id, *left != Some(0), |key, slot, leases| {
-            let value = if keys_only { Vec::new() } else { slot.value.clone() };
+            let value = if keys_only { Vec::new() } else { slot.value.to_vec() };
             bytes += ITEM_OVERHEAD + key.len() + value.len();
             let lease = slot.lease.map(|lease| leases.of_key(lease, clock.now_ms()));
             items.push(Item { key: key.to_vec(), value, version: slot.version, modified: slot.modified, lease });

@@ -7,10 +7,7 @@ use wire::User;
 use wire::image::{ImageHead, KeyImage, Record, decode_record};
 
 use super::State;
-use super::key::Key;
-use super::keyspace::{Keyspace, Slot};
-use super::leases::Leases;
-use super::locks::Locks;
+use super::keyspace::Keyspace;
 use super::members::Members;
 use super::sessions::Sessions;
 use super::users::Users;
@@ -97,7 +94,7 @@ impl ImageEncoder {
             }
         }
         let slice = state.keyspace.read_view(self.keys, out.len() < end, |key, slot, _| {
-            KeyImage { key, value: &slot.value, version: slot.version, modified: slot.modified }.encode(slot.lease, out);
+            KeyImage { key, value: slot.value, version: slot.version, modified: slot.modified }.encode(slot.lease, out);
             out.len() < end
         });
         match slice {
@@ -144,9 +141,7 @@ pub(crate) struct Loading {
     head: Option<ImageHead>,
     users: Users,
     sessions: Sessions,
-    leases: Leases,
-    locks: Locks,
-    slots: Vec<(Key, Slot)>,
+    keyspace: Keyspace,
 }
 
 impl Loading {
@@ -169,6 +164,8 @@ impl Loading {
     }
 
     fn record(&mut self, record: Record<'_>) -> Result<(), ImageError> {
+        let has_keys = self.keyspace.key_count() > 0;
+        let Keyspace { leases, locks, .. } = &mut self.keyspace;
         match (record, &self.head) {
             (Record::Head(head), None) => {
                 TooOld::check(&head.level, self.level_max)?;
@@ -176,43 +173,39 @@ impl Loading {
                 self.head = Some(head);
                 Ok(())
             }
-            (Record::User(user), Some(_)) if self.sessions.count() == 0 && self.leases.count() == 0 && self.slots.is_empty() => {
-                if self.users.restore(user) { Ok(()) } else { Err(ImageError::Order) }
-            }
-            (Record::Session(session), Some(_)) if self.leases.count() == 0 && self.slots.is_empty() => {
-                match self.sessions.restore(session) {
-                    true => Ok(()),
-                    false => Err(ImageError::Order),
+            (Record::User(user), Some(_)) if self.sessions.count() == 0 && leases.count() == 0 && !has_keys => {
+                if self.users.restore(user) {
+                    Ok(())
+                } else {
+                    Err(ImageError::Order)
                 }
             }
-            (Record::Lease(lease), Some(_)) if self.locks.is_empty() && self.slots.is_empty() && self.leases.restore(lease) => Ok(()),
-            (Record::Claim(claim), Some(_)) if self.slots.is_empty() && self.leases.contains(claim.lease) && self.locks.restore(&claim) => {
-                self.leases.joined(claim.lease);
+            (Record::Session(session), Some(_)) if leases.count() == 0 && !has_keys => match self.sessions.restore(session) {
+                true => Ok(()),
+                false => Err(ImageError::Order),
+            },
+            (Record::Lease(lease), Some(_)) if locks.is_empty() && !has_keys && leases.restore(lease) => Ok(()),
+            (Record::Claim(claim), Some(_)) if !has_keys && leases.contains(claim.lease) && locks.restore(&claim) => {
+                leases.joined(claim.lease);
                 Ok(())
             }
-            (Record::Key(lease, image), Some(_))
-                if self.slots.last().is_none_or(|(last, _)| **last < *image.key)
-                    && lease.is_none_or(|lease| self.leases.contains(lease)) =>
-            {
-                self.slots.push((image.key.into(), Slot::restored(&image, lease)));
-                Ok(())
-            }
+            (Record::Key(lease, image), Some(_)) => self.keyspace.restore(&image, lease).then_some(()).ok_or(ImageError::Order),
             _ => Err(ImageError::Order),
         }
     }
 
     /// All content was added: returns the state at `position`.
     pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, ImageError> {
-        let Loading { level_max: _, partial, head, mut users, sessions, leases, locks, slots } = self;
+        let Loading { level_max: _, partial, head, mut users, sessions, keyspace } = self;
         users.update();
-        let counts = (sessions.count(), slots.len() as u64);
+        let counts = (sessions.count(), keyspace.key_count());
         let found = ImageError::Count { sessions: counts.0, keys: counts.1 };
         let Some(head) = head.filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts) else {
             return Err(found);
         };
         let members = Members::restored(head.formed, &head.members);
         let state = State {
-            keyspace: Keyspace::restore(slots, leases, locks, head.deleted_version_max),
+            keyspace: keyspace.with_deleted_version_max(head.deleted_version_max),
             sessions,
             members,
             users,

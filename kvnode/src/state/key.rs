@@ -1,4 +1,4 @@
-//! A key in the map. A search compares some 25 of them, so short ones, which most are, need no visit to the heap and are compared as two integers.
+//! A key, or a separator in the map. A search compares some 20 of them, so short ones, which most are, need no visit to the heap and are compared as two integers.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

@@ -1,7 +1,6 @@
 //! The map of keys with their leases, and what each operation does to it. Applying never fails: a lost cas is a reply, the same on every
 //! node. It knows nothing of raft, sessions or sockets.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crc32c::{crc32c, crc32c_append};
@@ -20,17 +19,17 @@ use crate::state::history::History;
 use crate::state::key::Key;
 use crate::state::leases::{Ended, Leases};
 use crate::state::locks::{ClaimId, Listed, Locks};
-use crate::state::views::{HeapSize, LastWrite, Slice, ViewId, Views};
+use crate::state::map::Map;
+use crate::state::slot::{NewValue, Slot};
+use crate::state::views::{LiveMap, Slice, ViewId, Views};
 
-/// Memory of a key besides its own bytes and its value: two allocations and its place in the map, whose nodes are half empty if keys came in order.
+/// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most keys need a sixth of this.
 pub(crate) const KEY_BYTES: u64 = 192;
-
-type Map = BTreeMap<Key, Slot>;
 
 #[derive(Default)]
 pub(crate) struct Keyspace {
     map: Map,
-    views: Views<Key, Slot>,
+    views: Views<Key, Slot<Vec<u8>>>,
     pub(crate) history: History,
     data_bytes: u64,
     /// Sum of the digests of all slots.
@@ -40,35 +39,6 @@ pub(crate) struct Keyspace {
     deleted_version_max: u64,
     pub(crate) leases: Leases,
     pub(crate) locks: Locks,
-}
-
-#[derive(Clone)]
-pub(crate) struct Slot {
-    pub(crate) value: Vec<u8>,
-    /// CRC-32C of `value`. An append extends it without reading the old value.
-    checksum: u32,
-    pub(crate) version: u64,
-    pub(crate) modified: Index,
-    pub(crate) lease: Option<LeaseId>,
-}
-
-impl Slot {
-    /// From a snapshot.
-    pub(crate) fn restored(image: &KeyImage<'_>, lease: Option<LeaseId>) -> Slot {
-        Slot { value: image.value.to_vec(), checksum: crc32c(image.value), version: image.version, modified: image.modified, lease }
-    }
-}
-
-impl HeapSize for Slot {
-    fn bytes(&self) -> usize {
-        self.value.len()
-    }
-}
-
-impl LastWrite for Slot {
-    fn written_at(&self) -> Index {
-        self.modified
-    }
 }
 
 impl Keyspace {
@@ -102,8 +72,8 @@ impl Keyspace {
 
     /// Deletes up to `count` keys that begin with `prefix`. Returns how many.
     pub(crate) fn delete_some(&mut self, index: Index, prefix: &[u8], count: usize) -> usize {
-        let keys = self.map.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded)).map(|(key, _)| key);
-        let keys: Vec<Key> = keys.take_while(|key| key.starts_with(prefix)).take(count).cloned().collect();
+        let keys = self.map.iter_from(Bound::Included(prefix)).map(|(key, _)| key);
+        let keys: Vec<Key> = keys.take_while(|key| key.starts_with(prefix)).take(count).map(Key::from).collect();
         keys.iter().filter(|key| self.remove(index, key, ChangeKind::Delete)).count()
     }
 
@@ -123,8 +93,8 @@ impl Keyspace {
 
     /// `now_ms` is the cluster time, for the remaining time of its lease.
     pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<Value> {
-        self.slot(key).map(|slot| Value {
-            value: slot.value.clone(),
+        self.map.get(key).map(|slot| Value {
+            value: slot.value.to_vec(),
             version: slot.version,
             modified: slot.modified,
             lease: slot.lease.map(|lease| self.leases.of_key(lease, now_ms)),
@@ -133,7 +103,7 @@ impl Keyspace {
 
     /// 0 if the key does not exist.
     pub(crate) fn value_len(&self, key: &[u8]) -> usize {
-        self.slot(key).map_or(0, |slot| slot.value.len())
+        self.map.get(key).map_or(0, |slot| slot.value.len())
     }
 
     /// Opens a view of a range of keys as they are now, at `position`.
@@ -147,7 +117,7 @@ impl Keyspace {
     }
 
     /// Continues to read a view until `take` has enough; see `Views::read`.
-    pub(crate) fn read_view(&mut self, id: ViewId, any: bool, mut take: impl FnMut(&[u8], &Slot, &Leases) -> bool) -> Option<Slice> {
+    pub(crate) fn read_view(&mut self, id: ViewId, any: bool, mut take: impl FnMut(&[u8], Slot<&[u8]>, &Leases) -> bool) -> Option<Slice> {
         self.views.read(id, &self.map, any, |key, slot| take(key, slot, &self.leases))
     }
 
@@ -183,12 +153,12 @@ impl Keyspace {
     }
 
     #[cfg(test)]
-    pub(crate) fn views(&self) -> &Views<Key, Slot> {
+    pub(crate) fn views(&self) -> &Views<Key, Slot<Vec<u8>>> {
         &self.views
     }
 
     pub(crate) fn key_count(&self) -> u64 {
-        self.map.len() as u64
+        self.map.count() as u64
     }
 
     /// Memory of keys, values, leases and locks. The same on all nodes with the same keys.
@@ -207,17 +177,22 @@ impl Keyspace {
         self.slots_digest.wrapping_add(mix(self.deleted_version_max)).wrapping_add(self.leases.digest()).wrapping_add(self.locks.digest())
     }
 
-    /// From a snapshot, with the keys in byte order. The lease of each key exists.
-    pub(crate) fn restore(slots: Vec<(Key, Slot)>, leases: Leases, locks: Locks, deleted_version_max: u64) -> Keyspace {
-        let mut keyspace = Keyspace { deleted_version_max, leases, locks, ..Keyspace::default() };
-        for (key, slot) in &slots {
-            keyspace.leases.moved(key, None, slot.lease);
-            keyspace.slots_digest = keyspace.slots_digest.wrapping_add(slot_digest(key_sums(key), slot));
-            keyspace.data_bytes += weight(key, &slot.value);
+    /// With the highest version of a deleted key that a snapshot or backup gives.
+    pub(crate) fn with_deleted_version_max(self, deleted_version_max: u64) -> Keyspace {
+        Keyspace { deleted_version_max, ..self }
+    }
+
+    /// Adds a key from a snapshot. Returns false if it is out of order, or if its lease does not exist.
+    pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
+        let KeyImage { key, value, version, modified } = *image;
+        let slot = Slot { value: NewValue { kept_len: 0, added: value }, checksum: crc32c(value), version, modified, lease };
+        let is_valid = lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.push(key, slot);
+        if is_valid {
+            self.leases.moved(key, None, lease);
+            self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums(key), &slot, value.len()));
+            self.data_bytes += weight(key, value.len());
         }
-        // Building the map from sorted keys fills its nodes; in a map that grew key by key they are half empty.
-        keyspace.map = slots.into_iter().collect();
-        keyspace
+        is_valid
     }
 
     /// Prepares this keyspace to replace another: its views get new ids, so that a reader of an old view cannot continue in one of these.
@@ -233,60 +208,21 @@ impl Keyspace {
         self
     }
 
-    /// Drops up to `count` keys of a replaced state. Freeing a million at once would take a tenth of a second. Returns false once it is empty.
+    /// Drops about `count` keys of a replaced state. Freeing all at once would stall the node. Returns false once few are left.
     pub(crate) fn drop_some(&mut self, count: usize) -> bool {
-        (0..count).all(|_| self.map.pop_first().is_some())
-    }
-
-    fn slot(&self, key: &[u8]) -> Option<&Slot> {
-        Key::short(key).map_or_else(|| self.map.get(key), |short| self.map.get(&short))
+        self.map.drop_some(count)
     }
 
     /// The key belongs to this lease from now on.
     fn put(&mut self, index: Index, key: &[u8], value: &[u8], lease: Option<LeaseId>) -> u64 {
-        let (key_sums, checksum) = (key_sums(key), crc32c(value));
-        let Some(slot) = slot_mut(&mut self.map, key) else { return self.create(index, ChangeKind::Put, key, value, checksum, lease) };
-        self.views.before_write(key, slot);
-        self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums, slot));
-        self.data_bytes = self.data_bytes - slot.value.len() as u64 + value.len() as u64;
-        slot.value.clear();
-        slot.value.extend_from_slice(value);
-        // A short value must not keep the memory of a long one that it replaced.
-        if slot.value.capacity() > value.len() + value.len() / 4 + 64 {
-            slot.value.shrink_to_fit();
-        }
-        self.leases.moved(key, slot.lease, lease);
-        slot.lease = lease;
-        slot.checksum = checksum;
-        slot.version += 1;
-        slot.modified = index;
-        self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums, slot));
-        self.history.push(index, ChangeKind::Put, key, slot.version, value, lease.is_some());
-        slot.version
+        self.write(index, ChangeKind::Put, key, value, lease)
     }
 
     fn append(&mut self, index: Index, key: &[u8], value: &[u8]) -> (WriteOutcome, u64) {
-        let Some(slot) = slot_mut(&mut self.map, key) else {
-            return (WriteOutcome::Done, self.create(index, ChangeKind::Append, key, value, crc32c(value), None));
-        };
-        if is_too_long(slot.value.len(), value) {
-            return (WriteOutcome::ValueTooLong, slot.version);
+        match self.map.get(key) {
+            Some(old) if is_too_long(old.value.len(), value) => (WriteOutcome::ValueTooLong, old.version),
+            old => (WriteOutcome::Done, self.write(index, ChangeKind::Append, key, value, old.and_then(|old| old.lease))),
         }
-        let key_sums = key_sums(key);
-        self.views.before_write(key, slot);
-        self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums, slot));
-        self.data_bytes += value.len() as u64;
-        if slot.value.capacity() - slot.value.len() < value.len() {
-            // By default the capacity would double, and half of the memory of long values would be empty.
-            slot.value.reserve_exact(value.len().max(slot.value.len() / 4));
-        }
-        slot.value.extend_from_slice(value);
-        slot.checksum = crc32c_append(slot.checksum, value);
-        slot.version += 1;
-        slot.modified = index;
-        self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums, slot));
-        self.history.push(index, ChangeKind::Append, key, slot.version, value, slot.lease.is_some());
-        (WriteOutcome::Done, slot.version)
     }
 
     fn cas(&mut self, index: Index, key: &[u8], expect: Expect<'_>, value: &[u8]) -> (WriteOutcome, u64) {
@@ -363,7 +299,7 @@ impl Keyspace {
     fn incr(&mut self, index: Index, key: &[u8], amount: i64) -> (WriteOutcome, u64) {
         match self.sum(key, amount) {
             Ok(sum) => {
-                let lease = self.slot(key).and_then(|slot| slot.lease);
+                let lease = self.map.get(key).and_then(|slot| slot.lease);
                 (WriteOutcome::Incremented(sum), self.put(index, key, sum.to_string().as_bytes(), lease))
             }
             Err(WriteError::Overflow) => (WriteOutcome::Overflow, self.version(key)),
@@ -405,7 +341,7 @@ impl Keyspace {
         if let Condition::Locked(token) = condition {
             return self.locks.state(&(key.into(), token)) == ClaimState::Held;
         }
-        let slot = self.slot(key);
+        let slot = self.map.get(key);
         match condition {
             Condition::Absent => slot.is_none(),
             Condition::Present => slot.is_some(),
@@ -418,40 +354,45 @@ impl Keyspace {
 
     /// 0 if the key does not exist.
     fn version(&self, key: &[u8]) -> u64 {
-        self.slot(key).map_or(0, |slot| slot.version)
+        self.map.get(key).map_or(0, |slot| slot.version)
     }
 
     /// The number under `key`, plus `amount`.
     fn sum(&self, key: &[u8], amount: i64) -> Result<i64, WriteError> {
-        let number = self.slot(key).map_or(Some(0), |slot| number_in(&slot.value)).ok_or(WriteError::NotANumber)?;
+        let number = self.map.get(key).map_or(Some(0), |slot| number_in(slot.value)).ok_or(WriteError::NotANumber)?;
         number.checked_add(amount).ok_or(WriteError::Overflow)
     }
 
-    fn create(&mut self, index: Index, kind: ChangeKind, key: &[u8], value: &[u8], checksum: u32, lease: Option<LeaseId>) -> u64 {
-        let version = self.deleted_version_max + 1;
-        let slot = Slot { value: value.to_vec(), checksum, version, modified: index, lease };
-        self.leases.moved(key, None, lease);
-        self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums(key), &slot));
-        self.data_bytes += weight(key, value);
-        self.map.insert(key.into(), slot);
-        self.history.push(index, kind, key, version, value, lease.is_some());
-        version
+    /// Puts or appends. Returns the new version.
+    fn write(&mut self, index: Index, kind: ChangeKind, key: &[u8], added: &[u8], lease: Option<LeaseId>) -> u64 {
+        let key_sums = key_sums(key);
+        let new = self.map.write(key, |old| {
+            if let Some(old) = old {
+                self.views.before_write_with(key, old.modified, || old.with(old.value.to_vec()));
+                self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums, &old, old.value.len()));
+                self.data_bytes -= weight(key, old.value.len());
+            }
+            self.leases.moved(key, old.and_then(|old| old.lease), lease);
+            let (kept_len, checksum) = old.filter(|_| kind == ChangeKind::Append).map_or((0, 0), |old| (old.value.len(), old.checksum));
+            let version = old.map_or(self.deleted_version_max, |old| old.version) + 1;
+            Slot { value: NewValue { kept_len, added }, checksum: crc32c_append(checksum, added), version, modified: index, lease }
+        });
+        self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums, &new, new.value.len()));
+        self.data_bytes += weight(key, new.value.len());
+        self.history.push(index, kind, key, new.version, added, lease.is_some());
+        new.version
     }
 
     fn remove(&mut self, index: Index, key: &[u8], kind: ChangeKind) -> bool {
-        let Some(slot) = self.map.remove(key) else { return false };
-        self.views.before_write(key, &slot);
-        self.leases.moved(key, slot.lease, None);
-        self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums(key), &slot));
-        self.deleted_version_max = self.deleted_version_max.max(slot.version);
-        self.data_bytes -= weight(key, &slot.value);
-        self.history.push(index, kind, key, slot.version, &[], false);
-        true
+        self.map.remove(key, |slot| {
+            self.views.before_write_with(key, slot.modified, || slot.with(slot.value.to_vec()));
+            self.leases.moved(key, slot.lease, None);
+            self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len()));
+            self.deleted_version_max = self.deleted_version_max.max(slot.version);
+            self.data_bytes -= weight(key, slot.value.len());
+            self.history.push(index, kind, key, slot.version, &[], false);
+        })
     }
-}
-
-fn slot_mut<'a>(map: &'a mut Map, key: &[u8]) -> Option<&'a mut Slot> {
-    if let Some(short) = Key::short(key) { map.get_mut(&short) } else { map.get_mut(key) }
 }
 
 /// Whether a value of this length cannot be appended to.
@@ -463,8 +404,8 @@ fn number_in(value: &[u8]) -> Option<i64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
-fn weight(key: &[u8], value: &[u8]) -> u64 {
-    KEY_BYTES + (key.len() + value.len()) as u64
+fn weight(key: &[u8], value_len: usize) -> u64 {
+    KEY_BYTES + (key.len() + value_len) as u64
 }
 
 /// The parts of its slot's digest that depend only on the key.
@@ -472,8 +413,8 @@ fn key_sums(key: &[u8]) -> [u64; 2] {
     [u64::from(crc32c(key)) << 32, (key.len() as u64) << 32]
 }
 
-fn slot_digest([key_sum, key_len]: [u64; 2], slot: &Slot) -> u64 {
-    let (sums, lens) = (key_sum | u64::from(slot.checksum), key_len | slot.value.len() as u64);
+fn slot_digest<V>([key_sum, key_len]: [u64; 2], slot: &Slot<V>, value_len: usize) -> u64 {
+    let (sums, lens) = (key_sum | u64::from(slot.checksum), key_len | value_len as u64);
     let lease = slot.lease.map(|lease| lease.0.get());
     [lens, slot.version, slot.modified.0].into_iter().chain(lease).fold(mix(sums), |digest, part| mix(digest ^ part))
 }
@@ -585,7 +526,7 @@ mod tests {
                 let len = usize::try_from(index % 7_000).unwrap();
                 keyspace.apply(Index(index), 0, &put(b"replaced", &vec![0; len]));
             }
-            let taken: usize = keyspace.map.values().map(|slot| slot.value.capacity()).sum();
+            let taken = keyspace.map.allocated_len();
             assert!(taken as u64 <= keyspace.data_bytes() * 5 / 4, "{taken} bytes are taken and {} counted", keyspace.data_bytes());
         }
     }

@@ -32,6 +32,34 @@ pub(crate) trait LastWrite {
     fn written_at(&self) -> Index;
 }
 
+impl<V: LastWrite> LastWrite for &V {
+    fn written_at(&self) -> Index {
+        V::written_at(self)
+    }
+}
+
+/// A map that views can read. They save its values as `V`.
+pub(crate) trait LiveMap<V: 'static>: 'static {
+    type Key: Ord + ToOwned + ?Sized;
+    type Value<'a>: LastWrite;
+
+    fn iter_from(&self, from: Bound<&Self::Key>) -> impl Iterator<Item = (&Self::Key, Self::Value<'_>)>;
+    fn borrow_value(saved: &V) -> Self::Value<'_>;
+}
+
+impl<K: Ord + Clone + 'static, V: LastWrite + 'static> LiveMap<V> for BTreeMap<K, V> {
+    type Key = K;
+    type Value<'a> = &'a V;
+
+    fn iter_from(&self, from: Bound<&K>) -> impl Iterator<Item = (&K, &V)> {
+        self.range((from, Bound::Unbounded))
+    }
+
+    fn borrow_value(saved: &V) -> &V {
+        saved
+    }
+}
+
 /// The open views of a map.
 pub(crate) struct Views<K, V> {
     open: BTreeMap<ViewId, View<K, V>>,
@@ -77,7 +105,7 @@ impl<K, V> Default for Views<K, V> {
     }
 }
 
-impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite> Views<K, V> {
+impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views<K, V> {
     /// Continues the ids of another map, whose readers may still use them. Call it before any view is opened.
     pub(crate) fn continue_ids_after(&mut self, others: &Views<K, V>) {
         self.last_id = others.last_id;
@@ -117,19 +145,23 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite> Views<K, V> {
     }
 
     /// Call it before `key` changes from `value` or is removed.
-    pub(crate) fn before_write<Q>(&mut self, key: &Q, value: &V)
+    pub(crate) fn before_write(&mut self, key: &K, value: &V) {
+        self.before_write_with(key, value.written_at(), || value.clone());
+    }
+
+    /// The same for a value that `copy` returns. It is called only if a view needs the value.
+    pub(crate) fn before_write_with<Q>(&mut self, key: &Q, written_at: Index, copy: impl FnOnce() -> V)
     where
         Q: Ord + ToOwned + ?Sized,
         K: Borrow<Q> + From<Q::Owned>,
     {
         // A key written after the view was opened is saved already, or did not exist then.
-        let is_needed = |view: &View<K, V>| value.written_at() <= view.position && view.is_ahead(key);
+        let is_needed = |view: &View<K, V>| written_at <= view.position && view.is_ahead(key);
         if !self.open.values().any(is_needed) {
             return;
         }
-        let owned = K::from(key.to_owned());
-        let content = owned.bytes() + value.bytes();
-        let mut shared: Option<SavedValue<K, V>> = None;
+        let saved = SavedValue(Rc::new(OldValue { key: K::from(key.to_owned()), value: copy() }));
+        let (content, mut is_counted) = (saved.content(), false);
         let mut last = None;
         while let Some(id) = self.open.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).next().map(|(id, _)| *id) {
             last = Some(id);
@@ -137,18 +169,17 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite> Views<K, V> {
                 continue;
             }
             // Make room before saving anything. This may drop the same view.
-            self.make_room(SAVED_OVERHEAD + if shared.is_none() { content } else { 0 });
+            self.make_room(SAVED_OVERHEAD + if is_counted { 0 } else { content });
             let Some(view) = self.open.get_mut(&id) else { continue };
-            let saved = shared.get_or_insert_with(|| {
+            if !std::mem::replace(&mut is_counted, true) {
                 self.saved_bytes += content;
-                SavedValue(Rc::new(OldValue { key: owned.clone(), value: value.clone() }))
-            });
+            }
             view.saved.insert(SavedValue(Rc::clone(&saved.0)));
             view.saved_bytes += SAVED_OVERHEAD + content;
             self.saved_bytes += SAVED_OVERHEAD;
         }
         // All views that shared it may have been dropped since.
-        if shared.is_some_and(|saved| Rc::strong_count(&saved.0) == 1) {
+        if is_counted && Rc::strong_count(&saved.0) == 1 {
             self.saved_bytes -= content;
         }
     }
@@ -169,34 +200,25 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite> Views<K, V> {
 
     /// Continues to read: passes keys and values in order to `take` until it returns false, or until many newer keys were skipped. Without `any`,
     /// reads nothing. `None`: the view was dropped or closed.
-    pub(crate) fn read(&mut self, id: ViewId, map: &BTreeMap<K, V>, any: bool, mut take: impl FnMut(&K, &V) -> bool) -> Option<Slice> {
+    pub(crate) fn read<M>(&mut self, id: ViewId, map: &M, any: bool, mut take: impl FnMut(&M::Key, M::Value<'_>) -> bool) -> Option<Slice>
+    where
+        M: LiveMap<V>,
+        K: Borrow<M::Key> + From<<M::Key as ToOwned>::Owned>,
+    {
         let view = self.open.get_mut(&id)?;
         if !any {
             return Some(Slice { position: view.position, is_last: false });
         }
-        let bounds = (view.from.as_ref(), view.to.as_ref().map_or(Bound::Unbounded, Bound::Excluded));
-        // A range that ends before its start is empty; BTreeMap would panic.
-        let is_empty = matches!((&view.from, &view.to), (Bound::Included(from) | Bound::Excluded(from), Some(to)) if to <= from);
-        let mut stopped_after: Option<K> = None;
-        let mut stepped_over = 0;
-        if !is_empty {
-            let mut live = map.range::<K, _>(bounds).peekable();
-            let mut saved = view.saved.iter().peekable();
+        let stopped_after = {
+            let (from, to) = (view.from.as_ref().map(K::borrow), view.to.as_ref().map(K::borrow));
+            let mut live = map.iter_from(from).take_while(|(key, _)| to.is_none_or(|to| *key < to)).peekable();
+            let mut saved = view.saved.iter().map(|saved| (saved.0.key.borrow(), M::borrow_value(&saved.0.value))).peekable();
+            let mut stepped_over = 0;
             loop {
+                let next_saved = saved.next_if(|(key, _)| live.peek().is_none_or(|(live_key, _)| key <= live_key));
                 // A saved value hides the live one, which is newer than the view.
-                let from_saved = match (live.peek(), saved.peek()) {
-                    (Some((live_key, _)), Some(saved)) => saved.0.key <= **live_key,
-                    (None, Some(_)) => true,
-                    (Some(_), None) => false,
-                    (None, None) => break,
-                };
-                let (key, value) = if from_saved {
-                    let OldValue { key, value } = &*saved.next().expect("it was there").0;
-                    live.next_if(|(live_key, _)| *live_key == key);
-                    (key, value)
-                } else {
-                    live.next().expect("it was there")
-                };
+                let next_live = live.next_if(|(live_key, _)| next_saved.as_ref().is_none_or(|(key, _)| key == live_key));
+                let Some((key, value)) = next_saved.or(next_live) else { break None };
                 let is_enough = if view.position < value.written_at() {
                     stepped_over += 1;
                     stepped_over == VIEW_STEPS_MAX
@@ -204,11 +226,10 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite> Views<K, V> {
                     !take(key, value)
                 };
                 if is_enough {
-                    stopped_after = Some(key.clone());
-                    break;
+                    break Some(K::from(key.to_owned()));
                 }
             }
-        }
+        };
         let slice = Slice { position: view.position, is_last: stopped_after.is_none() };
         match stopped_after {
             None => self.close(id),
@@ -292,7 +313,7 @@ mod tests {
     fn read(keyspace: &mut Keyspace, view: ViewId, most: usize) -> Option<(Items, bool)> {
         let mut items = Vec::new();
         let slice = keyspace.read_view(view, true, |key, slot, _| {
-            items.push((key.to_vec(), slot.value.clone()));
+            items.push((key.to_vec(), slot.value.to_vec()));
             items.len() < most
         })?;
         Some((items, slice.is_last))

@@ -1,0 +1,188 @@
+//! A leaf of the map: adjacent keys with their values, in one piece of memory. A key costs 28 bytes here besides its own bytes and its value.
+//!
+//! The records stand in the order of their keys, without gaps. They are never saved or sent, so their format may change at any time.
+//!
+//! | size   | field                                           |
+//! |-------:|-------------------------------------------------|
+//! |      4 | twice the length of the key, plus 1 for a lease |
+//! |      4 | checksum                                        |
+//! |      8 | version                                         |
+//! |      8 | modified                                        |
+//! | 0 or 8 | lease                                           |
+//! |        | key, then value                                 |
+
+use std::num::NonZeroU64;
+use std::ops::Range;
+
+use byteorder::{ByteOrder, LE};
+use raft::Index;
+use wire::LeaseId;
+
+use crate::state::slot::{NewValue, Slot};
+
+/// Bytes of records in a leaf, unless it has only one. A new key moves half of them.
+pub(super) const LEAF_LEN_MAX: usize = 8 << 10;
+const _: () = assert!(LEAF_LEN_MAX < 1 << 16, "offsets have 16 bits");
+
+const CHECKSUM_OFFSET: usize = size_of::<u32>();
+const VERSION_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
+const MODIFIED_OFFSET: usize = VERSION_OFFSET + size_of::<u64>();
+const LEASE_OFFSET: usize = MODIFIED_OFFSET + size_of::<u64>();
+
+#[derive(Default)]
+pub(super) struct Leaf {
+    places: Vec<Place>,
+    records: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+struct Place {
+    /// Finds a key without reading other records, each of which would be a miss of the processor's cache.
+    key_hash: u16,
+    offset: u16,
+}
+
+/// The number of a key's record, or as an error the number that it would get.
+pub(super) type Search = Result<usize, usize>;
+
+impl Leaf {
+    pub(super) fn count(&self) -> usize {
+        self.places.len()
+    }
+
+    pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
+        let hash = key_hash(key);
+        self.places.iter().position(|place| place.key_hash == hash && self.key_at(*place) == key)
+    }
+
+    pub(super) fn search(&self, key: &[u8]) -> Search {
+        self.find(key).ok_or_else(|| self.places.partition_point(|place| self.key_at(*place) < key))
+    }
+
+    pub(super) fn key(&self, number: usize) -> &[u8] {
+        self.key_at(self.places[number])
+    }
+
+    pub(super) fn slot(&self, number: usize) -> Slot<&[u8]> {
+        let record = &self.records[self.range(Ok(number))];
+        let key = key_range(record);
+        Slot {
+            value: &record[key.end..],
+            checksum: LE::read_u32(&record[CHECKSUM_OFFSET..]),
+            version: LE::read_u64(&record[VERSION_OFFSET..]),
+            modified: Index(LE::read_u64(&record[MODIFIED_OFFSET..])),
+            lease: if key.start > LEASE_OFFSET { NonZeroU64::new(LE::read_u64(&record[LEASE_OFFSET..])).map(LeaseId) } else { None },
+        }
+    }
+
+    /// Replaces or inserts a record. Returns false, and changes nothing, if the leaf would be too long.
+    pub(super) fn try_write(&mut self, search: Search, key: &[u8], slot: &Slot<NewValue<'_>>) -> bool {
+        let (old, key_offset) = (self.range(search), key_offset(slot.lease.is_some()));
+        let len = key_offset + key.len() + slot.value.len();
+        let others_len = self.records.len() - old.len();
+        if others_len > 0 && others_len + len > LEAF_LEN_MAX {
+            return false;
+        }
+        let (Ok(number) | Err(number)) = search;
+        if search.is_err() {
+            self.places.insert(number, Place { key_hash: key_hash(key), offset: short(old.start) });
+        }
+        self.resize(number, len);
+        let record = &mut self.records[old.start..][..len];
+        assert!(slot.value.kept_len == 0 || key_range(record).start == key_offset, "an append keeps the lease");
+        LE::write_u32(record, u32::try_from(2 * key.len()).expect("at most KEY_LEN_MAX") + u32::from(slot.lease.is_some()));
+        LE::write_u32(&mut record[CHECKSUM_OFFSET..], slot.checksum);
+        LE::write_u64(&mut record[VERSION_OFFSET..], slot.version);
+        LE::write_u64(&mut record[MODIFIED_OFFSET..], slot.modified.0);
+        if let Some(lease) = slot.lease {
+            LE::write_u64(&mut record[LEASE_OFFSET..], lease.0.get());
+        }
+        record[key_offset..][..key.len()].copy_from_slice(key);
+        record[len - slot.value.added.len()..].copy_from_slice(slot.value.added);
+        true
+    }
+
+    pub(super) fn remove(&mut self, number: usize) {
+        self.resize(number, 0);
+        self.places.remove(number);
+        self.places.shrink_to(2 * self.count());
+    }
+
+    /// Moves the records from this one on to a new leaf.
+    pub(super) fn split_off(&mut self, number: usize) -> Leaf {
+        if number == 0 {
+            return std::mem::take(self); // its only value may be long
+        }
+        let offset = self.offset(number);
+        let mut right = Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
+        right.places.iter_mut().for_each(|place| place.offset -= short(offset));
+        self.places.shrink_to_fit();
+        self.records.shrink_to_fit();
+        right
+    }
+
+    /// Allocates at once for a leaf that will be filled.
+    pub(super) fn reserve(&mut self) {
+        self.records.reserve_exact(LEAF_LEN_MAX.saturating_sub(self.records.len()));
+    }
+
+    #[cfg(test)]
+    pub(super) fn allocated_len(&self) -> usize {
+        self.records.capacity() + self.places.capacity() * size_of::<Place>()
+    }
+
+    /// Changes the length of a record at its end, and moves the later ones.
+    fn resize(&mut self, number: usize, len: usize) {
+        let (old, old_total) = (self.range(Ok(number)), self.records.len());
+        if len == old.len() {
+            return;
+        }
+        let total = old_total - old.len() + len;
+        if self.records.capacity() < total {
+            // By default the capacity would double, and much of the memory would be empty.
+            self.records.reserve_exact((total - old_total).max(old_total / 8));
+        }
+        self.records.resize(total.max(old_total), 0);
+        self.records.copy_within(old.end..old_total, old.start + len);
+        self.records.truncate(total);
+        if total < old_total && self.records.capacity() > total + total / 4 {
+            self.records.shrink_to_fit();
+        }
+        for place in &mut self.places[number + 1..] {
+            place.offset = short(usize::from(place.offset) + len - old.len());
+        }
+    }
+
+    /// The bytes of a record; none for a missing one.
+    fn range(&self, search: Search) -> Range<usize> {
+        let (Ok(number) | Err(number)) = search;
+        self.offset(number)..self.offset(number + usize::from(search.is_ok()))
+    }
+
+    fn offset(&self, number: usize) -> usize {
+        self.places.get(number).map_or(self.records.len(), |place| place.offset.into())
+    }
+
+    fn key_at(&self, place: Place) -> &[u8] {
+        let record = &self.records[place.offset.into()..];
+        &record[key_range(record)]
+    }
+}
+
+fn key_range(record: &[u8]) -> Range<usize> {
+    let first_field = LE::read_u32(record) as usize;
+    let start = key_offset(first_field % 2 == 1);
+    start..start + first_field / 2
+}
+
+fn key_offset(has_lease: bool) -> usize {
+    LEASE_OFFSET + if has_lease { size_of::<u64>() } else { 0 }
+}
+
+fn key_hash(key: &[u8]) -> u16 {
+    (crc32c::crc32c(key) >> 16) as u16
+}
+
+fn short(number: usize) -> u16 {
+    u16::try_from(number).expect("at most LEAF_LEN_MAX")
+}

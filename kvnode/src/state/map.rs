@@ -1,0 +1,226 @@
+//! The ordered map of keys: a B-tree of the standard library over wide leaves.
+//!
+//! A full leaf is split and an empty one is removed. Leaves are never merged: each has only the memory that its records need.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+
+use crate::state::key::Key;
+use crate::state::leaf::Leaf;
+use crate::state::slot::{NewValue, Slot};
+use crate::state::views::LiveMap;
+
+const HAS_FIRST_LEAF: &str = "the leaf with the empty separator always exists";
+
+pub(crate) struct Map {
+    /// By separator. A key belongs to the last leaf whose separator is not greater.
+    leaves: BTreeMap<Key, Leaf>,
+    count: usize,
+}
+
+impl Default for Map {
+    fn default() -> Map {
+        Map { leaves: BTreeMap::from([(Vec::new().into(), Leaf::default())]), count: 0 }
+    }
+}
+
+impl Map {
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
+        let (_, leaf) = self.leaf(key);
+        leaf.find(key).map(|number| leaf.slot(number))
+    }
+
+    /// Sets a key to what `change` makes of its present slot. Returns the new slot.
+    pub(crate) fn write<'v>(&mut self, key: &[u8], change: impl FnOnce(Option<Slot<&[u8]>>) -> Slot<NewValue<'v>>) -> Slot<NewValue<'v>> {
+        let (_, mut leaf) = self.leaf_mut(key);
+        let mut search = leaf.search(key);
+        let slot = change(search.ok().map(|number| leaf.slot(number)));
+        while !leaf.try_write(search, key, &slot) {
+            self.split_for(key);
+            (_, leaf) = self.leaf_mut(key);
+            search = leaf.search(key);
+        }
+        self.count += usize::from(search.is_err());
+        slot
+    }
+
+    /// Adds a key to a map that is being loaded. Returns false unless it is greater than all others.
+    pub(crate) fn push(&mut self, key: &[u8], slot: Slot<NewValue<'_>>) -> bool {
+        let leaf = self.leaves.values_mut().next_back().expect(HAS_FIRST_LEAF);
+        if leaf.count() > 0 && key <= leaf.key(leaf.count() - 1) {
+            return false;
+        }
+        leaf.reserve();
+        if leaf.try_write(Err(leaf.count()), key, &slot) {
+            self.count += 1;
+        } else {
+            self.write(key, |_| slot);
+        }
+        true
+    }
+
+    /// Removes a key, after `before` has seen its slot. Returns whether it existed.
+    pub(crate) fn remove(&mut self, key: &[u8], before: impl FnOnce(Slot<&[u8]>)) -> bool {
+        let (separator, leaf) = self.leaf_mut(key);
+        let Some(number) = leaf.find(key) else { return false };
+        before(leaf.slot(number));
+        leaf.remove(number);
+        // An empty leaf goes. So does a separator that is longer than the first key: it would keep the memory of a deleted key.
+        let first_len = if leaf.count() > 0 { leaf.key(0).len() } else { 0 };
+        if first_len < separator.len() {
+            let separator = separator.clone();
+            let rest = self.leaves.remove(&separator).filter(|leaf| leaf.count() > 0);
+            self.leaves.extend(rest.map(|leaf| (leaf.key(0).into(), leaf)));
+        }
+        self.count -= 1;
+        true
+    }
+
+    /// Frees about `count` keys. Returns false once only one leaf is left.
+    pub(crate) fn drop_some(&mut self, count: usize) -> bool {
+        let left = self.count.saturating_sub(count);
+        while self.count > left && self.leaves.len() > 1 {
+            self.count -= self.leaves.pop_last().map_or(0, |(_, leaf)| leaf.count());
+        }
+        self.leaves.len() > 1
+    }
+
+    #[cfg(test)]
+    pub(crate) fn allocated_len(&self) -> usize {
+        self.leaves.iter().map(|(separator, leaf)| size_of::<(Key, Leaf)>() + separator.len() + leaf.allocated_len()).sum()
+    }
+
+    /// Splits the leaf that has no room for this key.
+    fn split_for(&mut self, key: &[u8]) {
+        let (_, leaf) = self.leaf_mut(key);
+        let (count, middle) = (leaf.count(), leaf.count() / 2);
+        let (number, separator) = match leaf.search(key) {
+            // Keys often come in order. Then the leaves stay full.
+            Err(number) if number == count => (count, separator(leaf.key(count - 1), key)),
+            _ if count == 1 => (0, separator(key, leaf.key(0))),
+            _ => (middle, separator(leaf.key(middle - 1), leaf.key(middle))),
+        };
+        let right = leaf.split_off(number);
+        self.leaves.insert(separator, right);
+    }
+
+    fn leaf(&self, key: &[u8]) -> (&Key, &Leaf) {
+        let mut before = match Key::short(key) {
+            Some(short) => self.leaves.range(..=short),
+            None => self.leaves.range::<[u8], _>((Unbounded, Included(key))),
+        };
+        before.next_back().expect(HAS_FIRST_LEAF)
+    }
+
+    fn leaf_mut(&mut self, key: &[u8]) -> (&Key, &mut Leaf) {
+        let mut before = match Key::short(key) {
+            Some(short) => self.leaves.range_mut(..=short),
+            None => self.leaves.range_mut::<[u8], _>((Unbounded, Included(key))),
+        };
+        before.next_back().expect(HAS_FIRST_LEAF)
+    }
+}
+
+impl LiveMap<Slot<Vec<u8>>> for Map {
+    type Key = [u8];
+    type Value<'a> = Slot<&'a [u8]>;
+
+    fn iter_from(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (&[u8], Slot<&[u8]>)> {
+        let key = if let Included(key) | Excluded(key) = from { key } else { &[] };
+        let (separator, leaf) = self.leaf(key);
+        let mut first = leaf.search(key).map_or_else(|next| next, |number| number + usize::from(matches!(from, Excluded(_))));
+        let leaves = self.leaves.range::<Key, _>(separator..);
+        leaves.flat_map(move |(_, leaf)| (std::mem::take(&mut first)..leaf.count()).map(|number| (leaf.key(number), leaf.slot(number))))
+    }
+
+    fn borrow_value(saved: &Slot<Vec<u8>>) -> Slot<&[u8]> {
+        saved.with(&saved.value[..])
+    }
+}
+
+/// The shortest prefix of `right` that is greater than `left`.
+fn separator(left: &[u8], right: &[u8]) -> Key {
+    let common_len = left.iter().zip(right).take_while(|(left, right)| left == right).count();
+    right[..=common_len].into()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use raft::Index;
+    use wire::LeaseId;
+
+    use super::*;
+    use crate::state::leaf::LEAF_LEN_MAX;
+
+    fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
+        Slot { value: NewValue { kept_len: 0, added }, checksum: 7, version: 8, modified: Index(9), lease: None }
+    }
+
+    /// Short and long keys, many of which are prefixes of others.
+    fn keys() -> impl Strategy<Value = Vec<u8>> {
+        vec(prop::sample::select(vec![vec![0], vec![1], vec![1; 21], vec![255]]), 1..4).prop_map(|parts| parts.concat())
+    }
+
+    fn lens() -> impl Strategy<Value = usize> {
+        prop_oneof![8 => 0..40_usize, 8 => 0..3000_usize, 1 => LEAF_LEN_MAX - 90..LEAF_LEN_MAX, 1 => Just(70_000)]
+    }
+
+    proptest! {
+        #[test]
+        fn it_behaves_like_the_map_of_the_standard_library(steps in vec((0..5, keys(), lens(), keys()), 0..250)) {
+            let (mut map, mut model) = (Map::default(), BTreeMap::<Vec<u8>, Slot<Vec<u8>>>::new());
+            for (step, (action, key, len, from)) in (1..=u8::MAX).zip(steps) {
+                let (added, old) = (vec![step; len], model.remove(&key));
+                let old = old.as_ref().map(Map::borrow_value);
+                if action < 2 {
+                    assert_eq!(map.remove(&key, |slot| assert_eq!(Some(slot), old)), old.is_some());
+                } else {
+                    let (kept, lease) = match old {
+                        Some(old) if action == 2 => (old.value, old.lease),
+                        _ => (&[][..], (action == 3).then(|| LeaseId::granted_at(Index(step.into())))),
+                    };
+                    let new = map.write(&key, |found| {
+                        assert_eq!(found, old);
+                        Slot { value: NewValue { kept_len: kept.len(), added: &added }, lease, version: step.into(), ..slot(&[]) }
+                    });
+                    model.insert(key, new.with([kept, &added].concat()));
+                }
+                assert_eq!((map.count(), map.get(&from)), (model.len(), model.get(&from).map(Map::borrow_value)));
+                for from in [Unbounded, Included(&from[..]), Excluded(&from[..])] {
+                    let expected = model.range::<[u8], _>((from, Unbounded)).map(|(key, slot)| (&key[..], Map::borrow_value(slot)));
+                    assert!(map.iter_from(from).eq(expected), "from {from:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn keys_take_little_memory_in_any_order_and_none_after_their_removal() {
+        const COUNT: usize = 10_000;
+        for stride in [1, COUNT - 1, 6_181] {
+            let keys: Vec<String> = (0..COUNT).map(|number| format!("key/{:06}", number * stride % COUNT)).collect();
+            let mut map = Map::default();
+            for key in &keys {
+                map.write(key.as_bytes(), |_| slot(&[0; 100]));
+            }
+            assert!(map.allocated_len() < 160 * COUNT, "stride {stride}: {} bytes", map.allocated_len());
+            assert!(keys.iter().all(|key| map.remove(key.as_bytes(), |_| {})));
+            assert_eq!(map.allocated_len(), Map::default().allocated_len());
+        }
+    }
+
+    #[test]
+    fn a_map_is_loaded_only_in_order_and_freed_in_slices() {
+        let mut map = Map::default();
+        for key in 1..=100 {
+            assert_eq!([key, key, key - 1].map(|key| map.push(&[key], slot(&[0; 3000]))), [true, false, false]);
+        }
+        assert_eq!((map.drop_some(60), map.count(), map.drop_some(60)), (true, 40, false));
+    }
+}
