@@ -328,8 +328,8 @@ fn inspect_shows_snapshots_and_what_will_be_removed() {
     assert_eq!(show(&log.disk), (expected.to_vec(), content(70_000)));
     log.disk.flip(&snapshot_path(id(2, 1)), 66_000, 1);
     let (lines, shown) = show(&log.disk);
-    assert_eq!(lines[1], "snapshot/0000000000000002-0000000000000001.snap: bad snapshot chunk at offset 65608");
-    assert!(shown.is_empty(), "it was read in one piece, and is not whole");
+    assert_eq!(lines[2], "snapshot/0000000000000002-0000000000000001.snap: bad snapshot chunk at offset 65608");
+    assert!(shown.is_empty(), "its first chunk ends in the same piece as the damage");
 }
 
 #[test]
