@@ -287,6 +287,10 @@ impl Cluster {
                 if fault != ProcessFault::Kill {
                     self.start_all(nodes, done)?;
                 }
+                // As after a removal: otherwise the next fault could affect the last voters.
+                if fault == ProcessFault::Replace && self.in_force.is_empty() {
+                    self.await_voters()?;
+                }
             }
             Affected::Stopped { nodes } => {
                 for at in hosts {
