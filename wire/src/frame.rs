@@ -131,17 +131,23 @@ pub struct FrameBuffer {
     start: usize,
     end: usize,
     body_len_max: usize,
+    kept_len: usize,
 }
 
 impl FrameBuffer {
     /// An empty buffer, without memory until the first read.
     pub fn new(body_len_max: usize) -> FrameBuffer {
-        FrameBuffer { bytes: Vec::new(), start: 0, end: 0, body_len_max }
+        FrameBuffer { bytes: Vec::new(), start: 0, end: 0, body_len_max, kept_len: READ_BUFFER_KEPT_LEN }
     }
 
     /// Sets the maximum for the next frames: `FRAME_BODY_LEN_MAX` once the greeting is done.
     pub fn set_body_len_max(&mut self, body_len_max: usize) {
         self.body_len_max = body_len_max;
+    }
+
+    /// Sets how many bytes of memory it keeps after a long frame, instead of `READ_BUFFER_KEPT_LEN`.
+    pub fn set_kept_len(&mut self, kept_len: usize) {
+        self.kept_len = kept_len;
     }
 
     /// Memory for the next read. It is never empty if `next` has returned `None` before.
@@ -257,7 +263,7 @@ impl FrameBuffer {
     fn move_to_front(&mut self) {
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
-            if self.bytes.len() > READ_BUFFER_KEPT_LEN {
+            if self.bytes.len() > self.kept_len {
                 self.bytes = Vec::new();
             }
         } else if self.start > 0 {

@@ -203,7 +203,10 @@ pub(crate) enum ReadStatus {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Stream, remote: SocketAddr, accepted_by: Option<ListenerKind>, state: ConnectionState) -> Connection {
+    pub(crate) fn new(mut stream: Stream, remote: SocketAddr, accepted_by: Option<ListenerKind>, state: ConnectionState) -> Connection {
+        if let ConnectionState::Dialled { purpose, .. } = state {
+            stream.size_for(purpose);
+        }
         Connection { stream, remote, accepted_by, state, greeting_slot: None, queued: false, unsent: false }
     }
 

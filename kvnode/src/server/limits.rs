@@ -85,6 +85,9 @@ pub const LINK_OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Capacity that an output buffer keeps once it is empty.
 pub(crate) const OUTPUT_KEPT_LEN: usize = 256 << 10;
 
+/// Capacity that the buffers of a connection for entries keep. A new buffer for each long append would cost a page fault every 4 KiB.
+pub(crate) const ENTRIES_KEPT_LEN: usize = 2 << 20;
+
 /// Time for a greeting to arrive. After a refusal the connection stays open for as long, so that the other side can read the reason.
 pub(crate) const GREETING_MAX: Duration = Duration::from_secs(5);
 

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 use tls::Socket;
-use wire::FrameBuffer;
+use wire::{FrameBuffer, Purpose};
 
-use super::limits::OUTPUT_KEPT_LEN;
+use super::limits::{ENTRIES_KEPT_LEN, OUTPUT_KEPT_LEN};
 
 /// The poll is edge-triggered: `readable` and `read_closed` keep what its last event said.
 #[derive(Debug)]
@@ -78,6 +78,14 @@ impl Stream {
         }
     }
 
+    /// Sizes the buffers of a connection between two nodes.
+    pub(crate) fn size_for(&mut self, purpose: Purpose) {
+        if purpose == Purpose::Entries {
+            self.input.set_kept_len(ENTRIES_KEPT_LEN);
+            self.output.kept_len = Some(ENTRIES_KEPT_LEN);
+        }
+    }
+
     /// Frees empty buffers.
     pub(crate) fn release(&mut self) {
         self.input.release();
@@ -115,6 +123,8 @@ pub(crate) struct Output {
     waiting_since: Option<Instant>,
     /// The socket is full until the poll says that it is writable.
     blocked: bool,
+    /// Instead of `OUTPUT_KEPT_LEN`.
+    kept_len: Option<usize>,
 }
 
 impl Output {
@@ -158,7 +168,7 @@ impl Output {
         if self.is_empty() {
             self.waiting_since = None;
             self.bytes.clear();
-            self.bytes.shrink_to(OUTPUT_KEPT_LEN);
+            self.bytes.shrink_to(self.kept_len.unwrap_or(OUTPUT_KEPT_LEN));
             self.sent = 0;
         } else {
             if count > 0 || self.waiting_since.is_none() {
