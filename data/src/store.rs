@@ -378,6 +378,11 @@ impl<D: Disk> Store<D> {
         self.coverage.take(out);
     }
 
+    /// Bytes that the last save has written.
+    pub fn last_batch_len(&self) -> u64 {
+        self.last_batch_len
+    }
+
     /// Duration of the last sync, in microseconds.
     pub fn last_sync_us(&self) -> u64 {
         self.disk.last_sync_us()

@@ -101,9 +101,12 @@ impl<D: Disk> Replica<D> {
     }
 
     fn write_slice(&mut self, state: &mut State, taking: &mut ImageEncoder, is_small: bool) -> Result<SliceStatus, StoreError> {
+        // A snapshot that is late must grow as fast as the log, or the leader will soon refuse writes.
+        let late_len = if self.log_is_longer_than(2, state) { self.store.last_batch_len() } else { 0 };
+        let slice_len = usize::try_from(late_len).unwrap_or(usize::MAX).clamp(SLICE_BYTES_MAX, SMALL_SLICE_BYTES_MAX);
         let content = &mut self.own_snapshot.content;
         content.clear();
-        let bytes_max = if is_small { SMALL_SLICE_BYTES_MAX } else { SLICE_BYTES_MAX };
+        let bytes_max = if is_small { SMALL_SLICE_BYTES_MAX } else { slice_len };
         let sliced = taking.slice(state, bytes_max, content);
         if sliced != SliceStatus::CutOff {
             self.store.write_snapshot(content)?;
