@@ -150,18 +150,23 @@ pub(crate) fn body_len(entry_bytes: u64) -> u64 {
 
 /// Replaces `out` with an encoded batch. The entries must fit into a body.
 pub(crate) fn encode<'a>(out: &mut Vec<u8>, seed: &Seed, fields: &BatchFields, entries: impl Iterator<Item = &'a [u8]>) {
-    out.clear();
-    out.resize(BATCH_HEADER_LEN, 0);
-    let mut entry_count = 0;
-    for entry in entries {
-        out.extend_from_slice(entry);
-        entry_count += 1;
-    }
-    out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
-    let body = &out[BATCH_HEADER_LEN..];
+    let entries: Vec<&[u8]> = entries.collect();
+    let (entry_count, entries) = (u32::try_from(entries.len()).expect("they fit into a body"), entries.concat());
+    let (header, padding) = header_and_padding(seed, fields, entry_count, &entries);
+    *out = [&header, &entries[..], padding].concat();
+}
+
+/// What stands before and after these encoded entries in their batch. They must fit into a body.
+pub(crate) fn header_and_padding(
+    seed: &Seed,
+    fields: &BatchFields,
+    entry_count: u32,
+    entries: &[u8],
+) -> ([u8; BATCH_HEADER_LEN], &'static [u8]) {
+    let padding = &[0; ALIGNMENT][..entries.len().next_multiple_of(ALIGNMENT) - entries.len()];
     let header = BatchHeader {
-        body_crc: seed.checksum(body),
-        body_len: u32::try_from(body.len()).expect("the caller checks it against BATCH_BODY_LEN_MAX"),
+        body_crc: crc32c::crc32c_append(seed.checksum(entries), padding),
+        body_len: u32::try_from(entries.len() + padding.len()).expect("the caller checks it against BATCH_BODY_LEN_MAX"),
         entry_count,
         first_index: fields.first_index,
         last_entry_term: fields.last_entry_term,
@@ -169,7 +174,7 @@ pub(crate) fn encode<'a>(out: &mut Vec<u8>, seed: &Seed, fields: &BatchFields, e
         commit_index: fields.commit_index,
         kind: fields.kind,
     };
-    out[..BATCH_HEADER_LEN].copy_from_slice(&header.encode(seed));
+    (header.encode(seed), padding)
 }
 
 #[derive(Clone, Copy, Debug)]

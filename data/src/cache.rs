@@ -1,72 +1,81 @@
-//! The newest entries in memory: those not saved yet, and those that followers and the state machine will soon need.
+//! Consecutive encoded entries in one buffer. So a new entry needs no allocation, and several can be written or sent without a copy.
 
 use std::collections::VecDeque;
 
 use raft::Index;
 
-/// Consecutive encoded entries. Their size is limited, except for unsaved ones.
-#[derive(Debug)]
+use crate::limits::CACHE_KEPT_LEN;
+
+#[derive(Debug, Default)]
 pub(crate) struct Cache {
     first: Index,
-    entries: VecDeque<Vec<u8>>,
-    bytes: usize,
-    bytes_max: usize,
+    /// Where each entry begins in `bytes`. The bytes before the first are those of evicted entries.
+    starts: VecDeque<usize>,
+    bytes: Vec<u8>,
 }
 
 impl Cache {
-    pub(crate) fn new(bytes_max: usize) -> Cache {
-        Cache { first: Index(1), entries: VecDeque::new(), bytes: 0, bytes_max }
-    }
-
-    /// Sets the entry at `index`, and drops all later ones.
-    pub(crate) fn put(&mut self, index: Index, encoded: Vec<u8>) {
-        if index < self.first || self.entries.is_empty() {
-            self.entries.clear();
-            self.bytes = 0;
+    /// Sets the entry at `index` to these parts, one after the other, and drops all later entries.
+    pub(crate) fn put(&mut self, index: Index, parts: &[&[u8]]) {
+        if index < self.first || self.starts.is_empty() {
+            self.clear();
             self.first = index;
         }
-        assert!(index.0 <= self.first.0 + self.entries.len() as u64, "entry {index} leaves a gap in the cache");
-        while index.0 < self.first.0 + self.entries.len() as u64 {
-            self.bytes -= self.entries.pop_back().map_or(0, |entry| entry.len());
-        }
-        self.bytes += encoded.len();
-        self.entries.push_back(encoded);
+        let position = self.position(index).unwrap_or_else(|| panic!("entry {index} leaves a gap in the cache"));
+        self.bytes.truncate(self.start(position));
+        self.starts.truncate(position);
+        self.starts.push_back(self.bytes.len());
+        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
     }
 
-    /// Drops the oldest entries above the limit, but none from `keep_from` on.
-    pub(crate) fn shrink(&mut self, keep_from: Index) {
-        while self.bytes > self.bytes_max && self.first < keep_from {
-            let Some(entry) = self.entries.pop_front() else { return };
-            self.bytes -= entry.len();
+    /// Evicts the oldest entries until at most `len_max` bytes are left, but none from `keep_from` on.
+    pub(crate) fn shrink(&mut self, len_max: usize, keep_from: Index) {
+        while self.len() > len_max && self.first < keep_from {
+            self.starts.pop_front();
             self.first = self.first.next();
         }
-    }
-
-    /// Drops at most `count_max` of the entries up to `last`. There may be a hundred thousand, and freeing all at once takes milliseconds.
-    pub(crate) fn evict(&mut self, last: Index, count_max: usize) {
-        for _ in 0..count_max {
-            if last < self.first {
-                return;
-            }
-            let Some(entry) = self.entries.pop_front() else { return };
-            self.bytes -= entry.len();
-            self.first = self.first.next();
+        // The rest moves to the front only once it is less than half, so that moving stays cheap.
+        let evicted_len = self.start(0);
+        if evicted_len > self.len() {
+            self.bytes.drain(..evicted_len);
+            self.bytes.shrink_to(CACHE_KEPT_LEN.max(2 * self.bytes.len()));
+            self.starts.iter_mut().for_each(|start| *start -= evicted_len);
         }
     }
 
     pub(crate) fn clear(&mut self) {
-        self.entries.clear();
-        self.bytes = 0;
+        self.starts.clear();
+        self.bytes.clear();
     }
 
     pub(crate) fn get(&self, index: Index) -> Option<&[u8]> {
-        let position = usize::try_from(index.0.checked_sub(self.first.0)?).ok()?;
-        self.entries.get(position).map(Vec::as_slice)
+        self.range(index, index)
+    }
+
+    /// The entries `first..=last`, if all are here.
+    pub(crate) fn range(&self, first: Index, last: Index) -> Option<&[u8]> {
+        if last < first {
+            return Some(&[]);
+        }
+        Some(&self.bytes[self.start(self.position(first)?)..self.start(self.position(last.next())?)])
     }
 
     pub(crate) fn last(&self) -> Option<Index> {
-        let count = self.entries.len() as u64;
+        let count = self.starts.len() as u64;
         (count > 0).then(|| Index(self.first.0 + count - 1))
+    }
+
+    /// In `starts`: of an entry, or of the one after the last.
+    fn position(&self, index: Index) -> Option<usize> {
+        usize::try_from(index.0.checked_sub(self.first.0)?).ok().filter(|position| *position <= self.starts.len())
+    }
+
+    fn start(&self, position: usize) -> usize {
+        self.starts.get(position).copied().unwrap_or(self.bytes.len())
+    }
+
+    fn len(&self) -> usize {
+        self.bytes.len() - self.start(0)
     }
 }
 
@@ -74,40 +83,30 @@ impl Cache {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_oldest_entries_are_evicted_first_and_unsaved_ones_never() {
-        let mut cache = Cache::new(25);
-        for index in 1..=4 {
-            cache.put(Index(index), vec![0; 10]);
-        }
-        cache.shrink(Index(2));
-        assert_eq!((cache.get(Index(1)), cache.first), (None, Index(2)), "saved and beyond the bound");
-        assert!(cache.get(Index(2)).is_some(), "not saved");
-        cache.shrink(Index(5));
-        assert_eq!((cache.first, cache.last(), cache.bytes), (Index(3), Some(Index(4)), 20));
+    /// Each entry is its index, twice.
+    fn cache(indexes: std::ops::RangeInclusive<u8>) -> Cache {
+        let mut cache = Cache::default();
+        indexes.for_each(|index| cache.put(Index(index.into()), &[&[index], &[index]]));
+        cache
     }
 
     #[test]
-    fn entries_below_the_base_are_evicted_gradually() {
-        let mut cache = Cache::new(100);
-        for index in 1..=5 {
-            cache.put(Index(index), vec![0; 10]);
-        }
-        cache.evict(Index(3), 2);
-        assert_eq!((cache.first, cache.bytes), (Index(3), 30));
-        cache.evict(Index(3), 2);
-        assert_eq!((cache.first, cache.last(), cache.bytes), (Index(4), Some(Index(5)), 20), "and no more");
+    fn the_oldest_entries_are_evicted_first_and_unsaved_ones_never() {
+        let mut cache = cache(1..=5);
+        cache.shrink(5, Index(2));
+        assert_eq!((cache.get(Index(1)), cache.get(Index(2))), (None, Some(&[2, 2][..])));
+        cache.shrink(5, Index(9));
+        assert_eq!(cache.range(Index(4), Index(5)), Some(&[4, 4, 5, 5][..]));
+        assert_eq!((cache.range(Index(3), Index(5)), cache.range(Index(4), Index(6))), (None, None));
+        assert_eq!(cache.bytes.len(), 4, "the memory of evicted entries is used again");
     }
 
     #[test]
     fn an_entry_replaces_all_later_entries() {
-        let mut cache = Cache::new(100);
-        for index in 5..=8 {
-            cache.put(Index(index), vec![1]);
-        }
-        cache.put(Index(6), vec![2]);
-        assert_eq!((cache.get(Index(5)), cache.get(Index(6)), cache.get(Index(7))), (Some(&[1][..]), Some(&[2][..]), None));
-        cache.put(Index(3), vec![3]);
-        assert_eq!((cache.first, cache.last(), cache.bytes), (Index(3), Some(Index(3)), 1));
+        let mut cache = cache(5..=8);
+        cache.put(Index(6), &[&[0]]);
+        assert_eq!((cache.range(Index(5), Index(6)), cache.get(Index(7))), (Some(&[5, 5, 0][..]), None));
+        cache.put(Index(3), &[&[3]]);
+        assert_eq!((cache.first, cache.last(), cache.len()), (Index(3), Some(Index(3)), 1));
     }
 }

@@ -28,6 +28,10 @@ pub trait Disk {
     fn file_len(&mut self, file: &Self::File) -> io::Result<u64>;
     /// Writes all of `bytes`. Extends the file if necessary.
     fn write_at(&mut self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Writes all parts, one after the other.
+    fn write_parts_at(&mut self, file: &Self::File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.write_at(file, offset, &parts.concat())
+    }
     /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it reads as zeros, but they need not have been written.
     fn allocate(&mut self, file: &Self::File, from: u64, to: u64) -> io::Result<()> {
         write_zeros(self, file, from, to)

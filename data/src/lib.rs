@@ -28,7 +28,7 @@
 //! let (mut store, _) = Store::open(disk.clone(), &identity, Options::default())?;
 //! let put = entry(1, b"put k v");
 //! let meta = EntryHeader::decode(&put).unwrap().meta(Index(2));
-//! store.stage(Index(2), put);
+//! store.stage(Index(2), &[&put]);
 //! let hard_state = HardState { term: Term(1), voted_for: Some(NodeId(1)) };
 //! store.save(&Save { token: SaveToken(1), hard_state, commit_index: Index(1), entries: vec![meta] })?;
 //!

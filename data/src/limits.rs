@@ -24,8 +24,10 @@ pub const PREPARE_SLICE_LEN_MAX: u64 = 2 << 20;
 pub const LONG_BATCH_LEN: u64 = 128 << 10;
 /// The preparation of the next segment stays ahead of the current one's use by this fraction of its length: one eighth.
 pub const PREPARE_LEAD: u64 = 8;
-/// Default size of the entry cache, in bytes: what the slowest healthy follower still needs.
+/// Default size of the entry cache, in bytes. It holds entries until they are applied.
 pub const CACHE_BYTES_DEFAULT: usize = 16 << 20;
+/// Memory that an empty entry cache keeps, in bytes: enough for two batches of long values.
+pub const CACHE_KEPT_LEN: usize = 4 << 20;
 /// Starts of a node that its disk remembers: as many as a greeting may name.
 pub const STARTS_MAX: usize = 31;
 /// Largest identity file, in bytes: more than 32 members with names of 64 and addresses of 270 bytes need.

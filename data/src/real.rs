@@ -138,6 +138,16 @@ impl Disk for RealDisk {
         file.write_all_at(bytes, offset)
     }
 
+    fn write_parts_at(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let slices: Vec<_> = parts.iter().map(|part| io::IoSlice::new(part)).collect();
+        let written = match nix::sys::uio::pwritev(file, &slices, offset.cast_signed()) {
+            Err(Errno::EINTR) => 0,
+            written => written?,
+        };
+        let is_short = written < parts.iter().map(|part| part.len()).sum();
+        if is_short { file.write_all_at(&parts.concat()[written..], offset + written as u64) } else { Ok(()) }
+    }
+
     fn allocate(&mut self, file: &File, from: u64, to: u64) -> io::Result<()> {
         match fallocate(file, FallocateFlags::empty(), from.cast_signed(), (to - from).cast_signed()) {
             Err(Errno::EOPNOTSUPP | Errno::EINTR) => write_zeros(self, file, from, to),

@@ -126,9 +126,10 @@ impl Place {
         u64::from(self.offset)
     }
 
-    /// Whether `other` follows without a gap.
-    pub(crate) fn touches(&self, other: &Place) -> bool {
-        self.segment == other.segment && self.offset() + u64::from(self.len) == other.offset()
+    /// Where it lies in bytes that were read from the start of `first` on. That is an earlier entry of the same segment.
+    pub(crate) fn range_from(&self, first: &Place) -> std::ops::Range<usize> {
+        let start = (self.offset - first.offset) as usize;
+        start..start + self.len as usize
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod compaction; // snapshots and compaction
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
@@ -79,15 +80,15 @@ pub struct Store<D: Disk> {
     commit_index: Index,
     sealed: bool,
     cache: Cache,
-    /// Entries that `entry` has read ahead.
-    ahead: ReadAhead,
+    cache_bytes: usize,
+    /// The entries that were last read from disk.
+    loaded: Cache,
     /// The first staged entry that is not written. From here on `places` is outdated.
     unsaved: Option<Index>,
     pending: Option<SaveToken>,
     waiting: Option<DeferredSave>,
     no_space: bool,
     poisoned: bool,
-    batch: Vec<u8>,
     coverage: CoverageMarks,
 }
 
@@ -136,14 +137,14 @@ impl<D: Disk> Store<D> {
             hard_state: recovered.hard_state,
             commit_index: recovered.commit_index,
             sealed,
-            cache: Cache::new(options.cache_bytes),
-            ahead: ReadAhead::default(),
+            cache: Cache::default(),
+            cache_bytes: options.cache_bytes,
+            loaded: Cache::default(),
             unsaved: None,
             pending: None,
             waiting: None,
             no_space: false,
             poisoned: false,
-            batch: Vec::new(),
             coverage,
         };
         match recovered.snapshot {
@@ -166,19 +167,22 @@ impl<D: Disk> Store<D> {
         })
     }
 
-    /// Adds an encoded entry that raft has accepted or appended. It replaces the entry at `index` and all later ones, and stays in memory at least
+    /// Adds an encoded entry, given in parts, that raft has accepted or appended. It replaces the entry at `index` and all later ones, and stays in memory at least
     /// until it is written.
-    pub fn stage(&mut self, index: Index, encoded: Vec<u8>) {
+    pub fn stage(&mut self, index: Index, parts: &[&[u8]]) {
         assert!(self.base.index < index && index <= self.last_index().next(), "entry {index} staged behind {}", self.last_index());
-        self.cache.put(index, encoded);
-        // Evict two entries per insert: after a compaction the old ones are soon gone.
-        self.cache.evict(self.base.index, 2);
+        self.cache.put(index, parts);
         self.unsaved = Some(self.unsaved.map_or(index, |first| first.min(index)));
         if let Some(waiting) = &mut self.waiting {
             self.coverage.mark("entries arrive while a save waits for disk space");
             waiting.restaged = Some(waiting.restaged.map_or(index, |first| first.min(index)));
         }
-        self.cache.shrink(self.first_unsaved());
+        self.cache.shrink(self.cache_bytes, self.first_unsaved());
+    }
+
+    /// Drops the written entries up to `last` from memory. The next ones then reuse memory that is still in the processor's cache.
+    pub fn evict(&mut self, last: Index) {
+        self.cache.shrink(0, last.next().min(self.first_unsaved()));
     }
 
     /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`, do not save anything until `poll_saved` returns
@@ -197,9 +201,9 @@ impl<D: Disk> Store<D> {
         if self.make_room(batch_len)? {
             return self.write_save(save);
         }
-        let mut entries = Cache::new(usize::MAX);
+        let mut entries = Cache::default();
         for entry in &save.entries {
-            entries.put(entry.index, self.cache.get(entry.index).map(<[u8]>::to_vec).unwrap_or_default());
+            entries.put(entry.index, self.cache.get(entry.index).as_slice());
         }
         let restaged = save.entries.last().map(|last| last.index.next()).filter(|next| self.cache.last() >= Some(*next));
         self.waiting = Some(DeferredSave { save: save.clone(), batch_len, entries, restaged });
@@ -224,7 +228,7 @@ impl<D: Disk> Store<D> {
                 Some(waited) => waited.restaged,
                 None => newer_staged.then(|| last.index.next()),
             };
-            self.cache.shrink(self.first_unsaved());
+            self.cache.shrink(self.cache_bytes, self.first_unsaved());
         }
         self.sealed = entry_count == 0 && self.hard_state == save.hard_state;
         self.hard_state = save.hard_state;
@@ -339,38 +343,26 @@ impl<D: Disk> Store<D> {
     /// Appends the encoded entries `first..=last` to `out`, from memory or disk.
     pub fn read(&mut self, first: Index, last: Index, out: &mut Vec<u8>) -> Result<(), StoreError> {
         self.assert_present(first, last);
-        let mut index = first;
-        while index <= last {
-            if let Some(encoded) = self.cache.get(index) {
-                out.extend_from_slice(encoded);
-                index = index.next();
-            } else {
-                index = self.read_run(index, last, READ_LEN_MAX, out)?.next();
-            }
+        for index in first.0..=last.0 {
+            out.extend_from_slice(self.get_or_load(Index(index), last, READ_LEN_MAX)?);
         }
         Ok(())
+    }
+
+    /// The encoded entries `first..=last`. They are not copied if all are in memory.
+    pub fn entries(&mut self, first: Index, last: Index) -> Result<Cow<'_, [u8]>, StoreError> {
+        self.assert_present(first, last);
+        let mut copy = Vec::new();
+        if self.cache.range(first, last).is_none() {
+            self.read(first, last, &mut copy)?;
+        }
+        Ok(self.cache.range(first, last).map_or(Cow::Owned(copy), Cow::Borrowed))
     }
 
     /// One encoded entry. It reads ahead, since entries are usually requested in order.
     pub fn entry(&mut self, index: Index) -> Result<&[u8], StoreError> {
         self.assert_present(index, index);
-        if self.cache.get(index).is_none() && self.ahead.get(index).is_none() {
-            let mut ahead = std::mem::take(&mut self.ahead);
-            ahead.bytes.clear();
-            let last = self.read_run(index, self.last_index(), READ_AHEAD_LEN_MAX, &mut ahead.bytes)?;
-            ahead.first = index;
-            let places = self.places.range(self.position(index)..=self.position(last));
-            ahead.ends = places
-                .scan(0, |end, place| {
-                    Some({
-                        *end += place.len as usize;
-                        *end
-                    })
-                })
-                .collect();
-            self.ahead = ahead;
-        }
-        Ok(self.cache.get(index).or_else(|| self.ahead.get(index)).expect("it was just read"))
+        self.get_or_load(index, self.last_index(), READ_AHEAD_LEN_MAX)
     }
 
     /// Moves the coverage marks hit since the last call to `out`.
@@ -428,10 +420,8 @@ impl<D: Disk> Store<D> {
     fn put_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<(), StoreError> {
         // For a save that has waited, its own entries.
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
-        let entries = |cache: &Cache| -> u64 {
-            (fields.first_index.0..).take(entry_count).map(|index| cache.get(Index(index)).map_or(0, <[u8]>::len) as u64).sum()
-        };
-        let body_len = batch::body_len(entries(source));
+        let last_index = Index(fields.first_index.0 + entry_count as u64 - 1);
+        let body_len = batch::body_len(source.range(fields.first_index, last_index).map_or(0, <[u8]>::len) as u64);
         let (Ok(count), true) = (u32::try_from(entry_count), body_len <= u64::from(BATCH_BODY_LEN_MAX)) else {
             return Err(StoreError::BatchTooLong { len: body_len });
         };
@@ -449,9 +439,9 @@ impl<D: Disk> Store<D> {
         let Segment { name, file, .. } = &self.current;
         let (name, seed) = (*name, Seed { cluster_id: self.cluster_id, segment: *name, offset: self.used });
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
-        let encoded = (fields.first_index.0..).take(entry_count).filter_map(|index| source.get(Index(index)));
-        batch::encode(&mut self.batch, &seed, fields, encoded);
-        self.disk.write_at(file, self.used, &self.batch).map_err(io_error(name, "write"))?;
+        let entries = source.range(fields.first_index, last_index).expect("they were staged, and are not saved yet");
+        let (header, padding) = batch::header_and_padding(&seed, fields, count, entries);
+        self.disk.write_parts_at(file, self.used, &[&header, entries, padding]).map_err(io_error(name, "write"))?;
 
         if fields.kind == BatchKind::Base {
             self.reset_log(EntryId { index: fields.first_index.prev(), term: fields.last_entry_term });
@@ -460,7 +450,7 @@ impl<D: Disk> Store<D> {
         for (replaced, index) in self.places.drain(self.position(fields.first_index)..).zip(fields.first_index.0..) {
             self.entry_bytes -= u64::from(replaced.len);
             self.below_snapshot_bytes -= if index <= covered.0 { u64::from(replaced.len) } else { 0 };
-            self.ahead.clear();
+            self.loaded.clear();
         }
         self.terms.truncate(fields.first_index);
         let mut offset = self.used + batch::BATCH_HEADER_LEN as u64;
@@ -519,43 +509,40 @@ impl<D: Disk> Store<D> {
         usize::try_from(index.0 - self.base.index.0 - 1).expect("a position in a queue in memory")
     }
 
-    /// Reads adjacent entries from `first` on that are not in memory, as many as possible, and returns the last.
-    fn read_run(&mut self, first: Index, last: Index, len_max: usize, out: &mut Vec<u8>) -> Result<Index, StoreError> {
-        let start = self.places[self.position(first)];
-        let (mut end, mut index, mut len) = (start, first, start.len as usize);
-        while index < last && self.cache.get(index.next()).is_none() {
-            let place = self.places[self.position(index.next())];
-            if !end.touches(&place) || len_max < len + place.len as usize {
-                break;
-            }
-            (end, index, len) = (place, index.next(), len + place.len as usize);
+    /// An entry from memory. If it is not there, loads it with those after it: up to `last`, and up to `len_max` bytes of its segment.
+    fn get_or_load(&mut self, index: Index, last: Index, len_max: usize) -> Result<&[u8], StoreError> {
+        if self.cache.get(index).is_none() && self.loaded.get(index).is_none() {
+            let place = |index| self.places[self.position(index)];
+            let first = place(index);
+            let later = (index.0 + 1..=last.0).map(Index).take_while(|index| self.cache.get(*index).is_none()).map(place);
+            let near = later.take_while(|later| later.segment() == first.segment() && later.range_from(&first).end <= len_max);
+            let places: Vec<Place> = std::iter::once(first).chain(near).collect();
+            self.poison_on_error(|store| store.load(index, &places))?;
         }
-        let places: Vec<Place> = self.places.range(self.position(first)..=self.position(index)).copied().collect();
-        let at = out.len();
-        out.resize(at + len, 0);
-        self.poison_on_error(|store| store.read_places(first, &places, &mut out[at..]))?;
-        Ok(index)
+        Ok(self.cache.get(index).or_else(|| self.loaded.get(index)).expect("it was just loaded"))
     }
 
-    /// Reads adjacent entries and checks each.
-    fn read_places(&mut self, first: Index, places: &[Place], out: &mut [u8]) -> Result<(), StoreError> {
+    /// Loads entries of one segment with one read, and checks each. Headers of batches may lie between them.
+    fn load(&mut self, first: Index, places: &[Place]) -> Result<(), StoreError> {
+        self.loaded.clear();
+        let mut bytes = vec![0; places[places.len() - 1].range_from(&places[0]).end];
         let (segment, offset) = (places[0].segment(), places[0].offset());
         let io = io_error(segment, "read");
         let read = if segment == self.current.name {
-            self.disk.read_at(&self.current.file, offset, out)
+            self.disk.read_at(&self.current.file, offset, &mut bytes)
         } else {
             let file = match self.reader.take() {
                 Some((name, file)) if name == segment => file,
                 _ => self.disk.open(&segment.path()).map_err(&io)?,
             };
-            let read = self.disk.read_at(&file, offset, out);
+            let read = self.disk.read_at(&file, offset, &mut bytes);
             self.reader = Some((segment, file));
             read
         };
-        let mut rest = &out[..read.map_err(io)?];
+        bytes.truncate(read.map_err(io)?);
         for (place, index) in places.iter().zip(first.0..) {
-            match rest.split_at_checked(place.len as usize) {
-                Some((encoded, behind)) if crc32c::crc32c(encoded) == place.crc => rest = behind,
+            match bytes.get(place.range_from(&places[0])) {
+                Some(encoded) if crc32c::crc32c(encoded) == place.crc => self.loaded.put(Index(index), &[encoded]),
                 _ => return Err(StoreError::Corrupt { segment, offset: place.offset(), index: Index(index) }),
             }
         }
@@ -568,29 +555,11 @@ impl<D: Disk> Store<D> {
             return Err(StoreError::Poisoned);
         }
         let result = act(self);
-        self.poisoned = result.is_err();
+        if result.is_err() {
+            self.poisoned = true;
+            self.loaded.clear();
+        }
         result
-    }
-}
-
-/// Consecutive entries, read from disk together.
-#[derive(Debug, Default)]
-struct ReadAhead {
-    first: Index,
-    bytes: Vec<u8>,
-    /// Where each ends in `bytes`.
-    ends: Vec<usize>,
-}
-
-impl ReadAhead {
-    fn get(&self, index: Index) -> Option<&[u8]> {
-        let position = usize::try_from(index.0.checked_sub(self.first.0)?).ok()?;
-        let start = if position == 0 { 0 } else { *self.ends.get(position - 1)? };
-        self.bytes.get(start..*self.ends.get(position)?)
-    }
-
-    fn clear(&mut self) {
-        self.ends.clear();
     }
 }
 

@@ -38,15 +38,14 @@ impl<D: Disk> Node<D> {
         self.release_parked();
         let ready = self.replica.raft.take_ready();
         // 1. A leader sends its entries while its own disk syncs (dissertation 10.2.1). It counts itself only after that sync.
-        let mut entries = Vec::new();
         for (to, message) in &ready.appends {
-            entries.clear();
             if let Message::Append { entries: metas, .. } = message
                 && let (Some(first), Some(last)) = (metas.first(), metas.last())
             {
-                self.replica.store.read(first.index, last.index, &mut entries)?;
+                outbox.send(*to, message, &self.replica.store.entries(first.index, last.index)?);
+            } else {
+                outbox.send(*to, message, &[]);
             }
-            outbox.send(*to, message, &entries);
         }
         // 2. Hard state and entries: one batch, one sync.
         let mut synced_us = 0;
@@ -84,6 +83,7 @@ impl<D: Disk> Node<D> {
         }
         if first <= self.apply_until {
             outbox.all_applied();
+            self.replica.store.evict(self.apply_until);
         }
         self.replica.end_leases(&self.state);
         self.replica.record_start(&self.state.members)?;

@@ -192,17 +192,14 @@ impl<D: Disk> Replica<D> {
     /// Encodes an entry. Followers get and store the same bytes.
     fn encode(&mut self, entry: EntryId, kind: EntryKind, payload: &[u8]) {
         let header = EntryHeader { term: entry.term, time_ms: self.clock.now_ms(), payload_len: payload_len(payload), kind };
-        let mut encoded = Vec::with_capacity(raft::ENTRY_HEADER_LEN + payload.len());
-        encoded.extend_from_slice(&header.encode());
-        encoded.extend_from_slice(payload);
         self.clock.entry(header.time_ms);
-        self.store.stage(entry.index, encoded);
+        self.store.stage(entry.index, &[&header.encode(), payload]);
     }
 
     /// Stores the encoded entry that raft has accepted from a leader.
     pub(crate) fn stage(&mut self, members: &Members, index: Index, entry: &CheckedEntry<'_>) {
         self.clock.entry(entry.time_ms);
-        self.store.stage(index, entry.encoded.to_vec());
+        self.store.stage(index, &[entry.encoded]);
         if let Some(membership) = &entry.membership {
             self.raft.membership_appended(index, membership.clone());
         }

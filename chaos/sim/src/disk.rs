@@ -496,7 +496,7 @@ mod tests {
         let header = EntryHeader { term: Term(term), time_ms: 0, payload_len: 1, kind: EntryKind::Command };
         let meta = |index| EntryMeta { index: Index(index), term: Term(term), payload_len: 1, kind: EntryKind::Command };
         let entries: Vec<EntryMeta> = (first..first + 2).map(meta).collect();
-        entries.iter().for_each(|entry| store.stage(entry.index, [&header.encode()[..], b"x"].concat()));
+        entries.iter().for_each(|entry| store.stage(entry.index, &[&header.encode(), b"x"]));
         let hard_state = HardState { term: Term(term), voted_for: None };
         store.save(&Save { token: SaveToken(0), hard_state, commit_index: Index(1), entries }).expect("it is healthy");
     }

@@ -20,7 +20,7 @@ use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS};
 use crate::segment_name::SegmentName;
 use crate::snapshot::{SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::snapshots;
-use crate::store::{HARD_STATE_LEN, ReadAhead, Store, io_error};
+use crate::store::{HARD_STATE_LEN, Store, io_error};
 use crate::terms::Terms;
 
 impl<D: Disk> Store<D> {
@@ -250,7 +250,7 @@ impl<D: Disk> Store<D> {
         self.entry_bytes = 0;
         self.below_snapshot_bytes = 0;
         self.cache.clear();
-        self.ahead = ReadAhead::default();
+        self.loaded.clear();
         self.unsaved = None;
     }
 }

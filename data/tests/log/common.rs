@@ -109,7 +109,7 @@ pub(crate) fn save(
     let mut metas = Vec::new();
     for (index, entry) in (first..).zip(entries) {
         metas.push(EntryHeader::decode(entry).expect("tests encode whole entries").meta(Index(index)));
-        store.stage(Index(index), entry.clone());
+        store.stage(Index(index), &[&entry[..]]);
     }
     store.save(&Save { token: SaveToken(1), hard_state, commit_index: Index(commit_index), entries: metas })
 }

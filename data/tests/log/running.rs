@@ -38,7 +38,7 @@ fn a_seal_is_due_once_after_every_save() {
 fn staged_entries_are_readable_and_hide_the_ones_they_replace() {
     let mut log = Log::new();
     log.save(vote(1, 1), 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")]);
-    log.store.stage(Index(3), entry(2, b"B"));
+    log.store.stage(Index(3), &[&entry(2, b"B")]);
     assert_eq!(log.store.last_index(), Index(3));
     assert_eq!(log.store.entry(Index(2)).expect("it is there"), entry(1, b"a"));
     assert_eq!(log.store.entry(Index(3)).expect("it is there"), entry(2, b"B"));
@@ -54,7 +54,7 @@ fn unsaved_entries_stay_in_memory_with_any_cache_size() {
     let (mut store, _) = open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
     let entries: Vec<Vec<u8>> = (0..50).map(|n| entry(1, &[n; 200])).collect();
     for (index, entry) in (2..).zip(&entries) {
-        store.stage(Index(index), entry.clone());
+        store.stage(Index(index), &[&entry[..]]);
     }
     let metas = (2..).zip(&entries).map(|(index, entry)| EntryHeader::decode(entry).expect("whole").meta(Index(index))).collect();
     store.save(&Save { token: SaveToken(1), hard_state: vote(1, 1), commit_index: Index(1), entries: metas }).expect("it is healthy");
@@ -208,7 +208,7 @@ fn entries_staged_while_a_save_waits_for_space_belong_to_the_next_save() {
     let (mut log, waits) = full();
     let index = log.content.last_index() + 1;
     let other = entry(2, b"of another leader");
-    log.store.stage(Index(index), other.clone());
+    log.store.stage(Index(index), &[&other[..]]);
     assert_eq!(log.store.entry(Index(index)).expect("it is staged"), other);
     log.disk.set_space(None);
     prepare(&mut log.store);
@@ -331,7 +331,7 @@ fn the_log_works_on_a_real_disk() {
     for index in 2..200 {
         let entry = entry(1, &vec![0x5a; 700]);
         let meta = EntryHeader::decode(&entry).expect("whole").meta(Index(index));
-        store.stage(Index(index), entry);
+        store.stage(Index(index), &[&entry]);
         let save = Save { token: SaveToken(index), hard_state: vote(1, 1), commit_index: Index(index - 1), entries: vec![meta] };
         assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
         if store.needs_prepare() {

@@ -454,7 +454,7 @@ fn append(store: &mut Store<RealDisk>, hard_state: HardState, count: u64) {
     for _ in 0..count {
         let (index, entry) = (store.last_index().next(), entry(hard_state.term.0, &[0x5a; 900]));
         let meta = EntryHeader::decode(&entry).expect("whole").meta(index);
-        store.stage(index, entry);
+        store.stage(index, &[&entry]);
         let save = Save { token: SaveToken(1), hard_state, commit_index: index, entries: vec![meta] };
         assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
     }

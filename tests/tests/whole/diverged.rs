@@ -37,7 +37,7 @@ fn change_one_value(dir: &Path) {
     let metas: Vec<_> =
         entries[1..].iter().zip(2..).map(|(entry, index)| EntryHeader::decode(entry).expect("an entry").meta(Index(index))).collect();
     for (entry, meta) in entries.drain(1..).zip(&metas) {
-        store.stage(meta.index, entry);
+        store.stage(meta.index, &[&entry]);
     }
     let HardState { term, voted_for } = recovered.hard_state;
     let save =
