@@ -13,7 +13,7 @@ use wire::limits::{FRAME_BODY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Refused, RefusedReason, Reply, Request, SessionId, WriteOutcome};
 
 /// The time limit of all waits; only a failed node takes that long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node of its own cluster; killed when dropped.
 struct Node {
@@ -69,7 +69,7 @@ impl Node {
     fn wait_for_line(&self, part: &str) {
         let start = Instant::now();
         while !std::fs::read_to_string(&self.log).unwrap().contains(part) {
-            assert!(start.elapsed() < PATIENCE, "{part:?} was not logged");
+            assert!(start.elapsed() < TIMEOUT, "{part:?} was not logged");
             std::thread::yield_now();
         }
     }
@@ -116,7 +116,7 @@ impl Client {
 
     fn greet_at(address: &str, hello: &Hello) -> Client {
         let socket = TcpStream::connect(address).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut client = Client {
             socket,
             input: FrameBuffer::new(FRAME_BODY_LEN_MAX),
@@ -138,7 +138,7 @@ impl Client {
             if matches!(client.socket.peek(&mut byte), Ok(1)) && client.welcome().is_ok() {
                 return client;
             }
-            assert!(start.elapsed() < PATIENCE, "still turned away");
+            assert!(start.elapsed() < TIMEOUT, "still turned away");
         }
     }
 
@@ -181,7 +181,7 @@ impl Client {
         loop {
             self.send(0, &Request::Write { command: &command });
             let (_, reply) = self.reply();
-            if !matches!(reply, Reply::NotLeader { .. } | Reply::Forming { .. }) || start.elapsed() > PATIENCE {
+            if !matches!(reply, Reply::NotLeader { .. } | Reply::Forming { .. }) || start.elapsed() > TIMEOUT {
                 return reply;
             }
         }

@@ -12,7 +12,7 @@ use crate::trace::tell;
 use crate::world::World;
 
 /// The interval at which the operator looks for nodes that cannot find each other.
-const STRANGERS_US: u64 = 1_000_000;
+const UNREACHED_US: u64 = 1_000_000;
 
 impl World {
     /// Machines are shut down, and start again on other addresses: on new ones, or on those of each other. `down_us` is by position.
@@ -48,7 +48,7 @@ impl World {
 
     /// After the end of the faults: restarts nodes with `--peer` if the running ones are in groups that know no address of each other.
     pub(crate) fn connect_unreached(&mut self) {
-        self.after(STRANGERS_US, Event::FindUnreached);
+        self.after(UNREACHED_US, Event::FindUnreached);
         let is_member = |node: &usize| {
             let host = &self.hosts[*node];
             host.process.is_some() && !host.refused && !host.is_former && self.checker.members().contains(host.identity.node)

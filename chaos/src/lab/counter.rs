@@ -13,7 +13,7 @@ const COUNTER: &str = "counter";
 /// The labs' own time limit for a counter to be equal on all nodes.
 const EVERYWHERE: Duration = Duration::from_secs(29);
 /// The timeout of a client that reaches only the old leader.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Increments the counter; returns the new count.
 fn increment(client: &mut Caller) -> Result<u64, Failure> {
@@ -80,7 +80,7 @@ pub(crate) fn leader_partition(seed: u64) -> Result<String, Failure> {
     faults.push(stage.inject(&format!("one-way c1 {leader}"))?);
     let mut burst: Vec<Work<Outcome>> = Vec::new();
     for number in 0..DECREMENTS {
-        let mut client = stage.client_of(1 + number, address.clone(), PATIENCE);
+        let mut client = stage.client_of(1 + number, address.clone(), TIMEOUT);
         burst.push(stage.spawn("c2", move || {
             Ok(client.call(Call::Append { key: "never".into(), value: format!("-{number};").into_bytes() })?.outcome)
         })?);

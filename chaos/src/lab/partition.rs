@@ -13,7 +13,7 @@ const KEY: &str = "1";
 /// it would depend on TCP's retransmissions and on the load of the machine.
 const SILENT: Duration = Duration::from_secs(1);
 /// The timeout of calls that must not finish before the end of the partition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Failure> {
     // M-K5 needs an unreliable network as well, K-A6 does not.
@@ -38,8 +38,8 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
     })?;
 
     // (b) The minority does not answer, and the majority still serves.
-    let mut writer = stage.client_of(2, addresses(&stage, &minority), PATIENCE);
-    let mut reader = stage.client_of(3, addresses(&stage, &minority), PATIENCE);
+    let mut writer = stage.client_of(2, addresses(&stage, &minority), TIMEOUT);
+    let mut reader = stage.client_of(3, addresses(&stage, &minority), TIMEOUT);
     let seen = on_c1_get(&stage, &mut of_majority)?;
     let put_15: Work<Outcome> = stage.spawn("c2", move || {
         let ended = match conditional {

@@ -19,7 +19,7 @@ pub(crate) struct Seen {
 /// The polling interval; a leader that leads for a shorter time may be missed.
 const LOOK: Duration = Duration::from_millis(100);
 /// The timeout of a status request.
-const PATIENCE: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The polling thread.
 pub(crate) struct Observer {
@@ -33,7 +33,7 @@ impl Observer {
         let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
         let (stops, sees) = (Arc::clone(&stop), Arc::clone(&seen));
         let thread = std::thread::Builder::new().name("observer".into()).spawn(move || {
-            let options = Options { timeout: PATIENCE, ..Options::default() };
+            let options = Options { timeout: TIMEOUT, ..Options::default() };
             let new_clerk = || Clerk::new(&endpoints, options.clone());
             let Ok(mut clerk) = new_clerk() else { return };
             while !stops.load(Ordering::Relaxed) {

@@ -304,7 +304,7 @@ fn clean_with_force_does_not_kill_the_process_named_by_a_stale_pid_file() {
     command.arg(dir);
     let ran = Ran::run(command, b"");
     let lives = unrelated.try_wait().expect("a child").is_none();
-    unrelated.kill().and_then(|()| stranger.wait()).expect("it ends");
+    unrelated.kill().and_then(|()| unrelated.wait()).expect("it ends");
     assert!(lives, "{ran}");
     ran.expect_code(74).expect_says(&["in use, but not by process"]);
     drop(lock);

@@ -166,11 +166,9 @@ impl Core {
     pub(super) fn time_out(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
         let endpoints = self.tried_by(call);
-        let met_only_strangers = endpoints.iter().all(|tried| tried.reason.is_refusal() || tried.reason.is_before_greeting());
-        let refusal = endpoints
-            .iter()
-            .rev()
-            .find(|tried| tried.reason.is_refusal() && met_only_strangers && (call.resumed.is_some() || !call.maybe()));
+        let met_no_member = endpoints.iter().all(|tried| tried.reason.is_refusal() || tried.reason.is_before_greeting());
+        let refusal =
+            endpoints.iter().rev().find(|tried| tried.reason.is_refusal() && met_no_member && (call.resumed.is_some() || !call.maybe()));
         let outcome = match refusal.map(|tried| tried.reason.clone()) {
             Some(Reason::Refused(wire::RefusedReason::WrongVersion, _)) if !call.maybe() => {
                 Err(ClerkError::Rejected { reason: RejectedReason::Version })
