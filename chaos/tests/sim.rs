@@ -65,7 +65,7 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
 #[test]
 fn the_same_seeds_print_the_same_on_any_number_of_cores() {
     let on = |jobs: &str| {
-        let (_, out, _) = run(&["--seeds", "31..60", "--nodes", "5", "--jobs", jobs]);
+        let (_, out, _) = run(&["--seeds", &format!("31..{}", 30 + effort::share(30)), "--nodes", "5", "--jobs", jobs]);
         timeless(&out).replace(&format!(" jobs={jobs}\n"), "\n")
     };
     assert_eq!(on("1"), on("3"));

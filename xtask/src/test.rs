@@ -1,4 +1,4 @@
-//! Runs the tests by tier, the cheapest first, and prints a table at the end. A failure does not stop the later tiers.
+//! Runs the tests by tier, and prints a table at the end. A failure does not stop the later tiers.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -60,6 +60,8 @@ struct Call {
     args: Vec<String>,
     /// Tests that run at the same time.
     threads: usize,
+    /// It runs with the lowest priority, beside other tiers. Its tests need no facility of the host.
+    background: bool,
     /// Names of tests that are left out.
     skipped: BTreeSet<String>,
 }
@@ -73,8 +75,12 @@ const START_CLUSTERS: [&str; 2] = ["real", "whole"];
 
 /// `skipped`: tests on real processes that are left out.
 fn tiers(skipped: &BTreeSet<String>) -> Result<[Tier; 3]> {
-    let call =
-        |args: &[&str]| Call { args: args.iter().map(|arg| (*arg).to_owned()).collect(), threads: THREADS, skipped: BTreeSet::new() };
+    let call = |args: &[&str]| Call {
+        args: args.iter().map(|arg| (*arg).to_owned()).collect(),
+        threads: THREADS,
+        background: false,
+        skipped: BTreeSet::new(),
+    };
     let of_programs = |programs: &[&str]| call(&programs.iter().flat_map(|program| ["--test", program]).collect::<Vec<_>>());
     let all = programs(&crate::root())?;
     let units: Vec<&str> =
@@ -83,7 +89,10 @@ fn tiers(skipped: &BTreeSet<String>) -> Result<[Tier; 3]> {
     // Cargo runs one test program at a time, and its last test leaves a core idle. So each tier has several calls.
     Ok([
         Tier { name: "1 units, scripts, properties", calls: vec![of_programs(&units), call(&["--lib", "--bins"]), call(&["--doc"])] },
-        Tier { name: "2 simulation", calls: SIMULATE.chunks(2).map(of_programs).collect() },
+        Tier {
+            name: "2 simulation",
+            calls: SIMULATE.chunks(2).map(|programs| Call { background: true, threads: 2, ..of_programs(programs) }).collect(),
+        },
         // The shorter one has half the threads, so that both end at about the same time.
         Tier { name: "3 real processes", calls: vec![Call { threads: THREADS / 2, ..real }, whole] },
     ])
@@ -143,7 +152,13 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let tiers = tiers(&skipped)?;
     let mut outcomes = vec![run.build()];
     if outcomes[0].failed == 0 {
-        outcomes.extend(tiers.iter().map(|tier| run.tier(tier, options.filter.as_deref())));
+        let ([units, simulation, real], filter) = (&tiers, options.filter.as_deref());
+        // Real processes often wait. The simulation only computes, so it takes the time that they leave.
+        std::thread::scope(|scope| {
+            let simulation = scope.spawn(|| run.tier(simulation, filter));
+            let [units, real] = [units, real].map(|tier| run.tier(tier, filter));
+            outcomes.extend([units, simulation.join().expect("it does not panic"), real]);
+        });
         if outcomes.iter().all(|outcome| outcome.passed + outcome.failed + outcome.not_run.len() == 0) {
             outcomes[0].fail("no test has such a name");
         }
@@ -219,10 +234,12 @@ impl Run {
                 outcome.add(call.join().expect("it does not panic"));
             }
         });
-        for line in std::fs::read_to_string(&self.not_run).unwrap_or_default().lines() {
-            outcome.count_not_run(line, &self.missing);
+        if tier.calls.iter().all(|call| !call.background) {
+            for line in std::fs::read_to_string(&self.not_run).unwrap_or_default().lines() {
+                outcome.count_not_run(line, &self.missing);
+            }
+            let _ = std::fs::write(&self.not_run, "");
         }
-        let _ = std::fs::write(&self.not_run, "");
         outcome.seconds = start.elapsed().as_secs_f64();
         outcome
     }
@@ -232,6 +249,7 @@ impl Run {
         let mut command = crate::cargo_for_tests();
         command
             .args(["test", "--workspace", "--no-fail-fast"])
+            .args(call.background.then_some(r#"--config=target.'cfg(unix)'.runner="nice -n 19""#))
             .args(&call.args)
             .args(filter)
             .args(["--", &format!("--test-threads={}", call.threads)])

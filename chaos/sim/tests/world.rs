@@ -2,6 +2,10 @@
 
 use sim::{Effect, Effects, Fault, FaultKind, Plan, Profile, Reached, run};
 
+/// As in `chaos`: a simulated second makes thousands of allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn effects(profile: Profile, seeds: u64) -> Effects {
     let mut sum = Effects::default();
     for seed in 1..=seeds {
@@ -128,7 +132,7 @@ const CAUSES: [(&[FaultKind], &[Effect]); 22] = [
 fn excluded_faults_have_no_effect() {
     for (profile, seed) in [(Profile::Storm, 1), (Profile::Storm, 2)].into_iter().chain((1..=5).map(|seed| (Profile::Crash, seed))) {
         let plan = Plan::draw(seed, 3, profile);
-        for (kinds, effects) in CAUSES {
+        for (kinds, effects) in effort::sample(CAUSES) {
             let less = kinds.iter().fold(plan.clone(), |plan, kind| plan.without(*kind));
             let report = run(&less).unwrap_or_else(|failure| panic!("{failure}"));
             for effect in effects {

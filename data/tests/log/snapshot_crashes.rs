@@ -516,7 +516,7 @@ fn a_file_whose_deletion_was_interrupted_by_a_crash_is_ignored() {
     while node.trim().expect("the disk is healthy") {}
     let steps = disk.steps() - before;
     let mut seen = 0;
-    for cut in 0..steps {
+    for cut in effort::sample(0..steps) {
         // A start removes the older snapshot at once, so every run is a new one.
         let (disk, mut known) = (new_disk(), Known::new());
         let mut node = with_large_files(&disk, &mut known);
@@ -530,5 +530,5 @@ fn a_file_whose_deletion_was_interrupted_by_a_crash_is_ignored() {
             assert!(temporary_files(&disk).is_empty(), "step {cut}, {what}: {:?}", disk.files());
         }
     }
-    assert!(6 <= seen, "{seen} temporary files: the slices were not cut short");
+    assert!(effort::share(6) <= seen, "{seen} temporary files: the slices were not cut short");
 }

@@ -95,7 +95,7 @@ fn both(clerk: &mut Clerk) -> [u64; 2] {
 
 #[test]
 fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of_one() {
-    const COUNT: u64 = 500;
+    let (buffered, plain): (u64, u64) = (effort::share(500), effort::share(100));
     let cluster = Cluster::start(3);
     let options = CacheOptions { ttl: Duration::from_secs(12), ..CacheOptions::default() };
     let clients = [(); 2].map(|()| cluster.clerk().buffered("app/", options).expect("threads can be started"));
@@ -112,18 +112,18 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
             .into_iter()
             .map(|client| {
                 scope.spawn(move || {
-                    (0..COUNT).for_each(|_| client.transaction(add).expect("nobody is cut off"));
+                    (0..buffered).for_each(|_| client.transaction(add).expect("nobody is cut off"));
                     client.flush().expect("nobody is cut off");
                 })
             })
             .collect();
-        running.push(scope.spawn(move || (0..100).for_each(|_| writer.transaction(add).expect("it serves"))));
+        running.push(scope.spawn(move || (0..plain).for_each(|_| writer.transaction(add).expect("it serves"))));
         while !running.iter().all(|client| client.is_finished()) {
             let [a, b] = both(&mut reader);
             assert_eq!(a, b);
         }
     });
-    assert_eq!(both(&mut reader), [3 * COUNT + 100; 2]);
+    assert_eq!(both(&mut reader), [3 * buffered + plain; 2]);
 }
 
 #[test]

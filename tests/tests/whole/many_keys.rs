@@ -42,7 +42,7 @@ fn md5sums() -> String {
     if sums.is_empty() {
         sums.extend((0..10_000).map(|number| (format!("usr/share/{number}"), format!("{number:032x}"))));
     }
-    sums.iter().map(|(path, sum)| format!("{path}\t{sum}\n")).collect()
+    sums.iter().take(effort::share(sums.len()).max(20_000)).map(|(path, sum)| format!("{path}\t{sum}\n")).collect()
 }
 
 #[test]

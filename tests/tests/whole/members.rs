@@ -53,7 +53,9 @@ impl Load {
             command.args(args);
             command
         };
-        let mut bench = kvcli(&["bench", "--clients", "16", "--keys", "50", "--seconds", seconds, "--warmup", "0", "--failover", "--json"]);
+        let clients = effort::share(16).to_string();
+        let mut bench =
+            kvcli(&["bench", "--clients", &clients, "--keys", "50", "--seconds", seconds, "--warmup", "0", "--failover", "--json"]);
         bench.stdout(Stdio::piped());
         let load = Load(process::spawn(bench).expect("kvcli runs"));
         wait_until("the bench writes", WAIT_MAX, || Ran::run(kvcli(&["get", "bench/0000000049"]), b"").code == 0);

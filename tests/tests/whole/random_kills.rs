@@ -10,7 +10,7 @@ use tests::load::{Load, Told};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host, wait_until};
 
-const LENGTH: Duration = Duration::from_secs(12);
+const LENGTH_S: u64 = 12;
 /// The minimum number of faults for a valid run.
 const FAULTS_MIN: usize = 10;
 /// The minimum number of appends, of writes and of reads.
@@ -63,7 +63,7 @@ impl Register {
 /// Injects the faults; returns their number.
 fn storm(cluster: &mut Cluster, random: &mut fastrand::Rng) -> usize {
     let (start, size, mut faults) = (Instant::now(), cluster.nodes.len(), 0);
-    while start.elapsed() < LENGTH || faults <= FAULTS_MIN {
+    while start.elapsed().as_secs() < effort::share(LENGTH_S) || faults <= FAULTS_MIN {
         let_pass(Duration::from_millis(random.u64(100..700)));
         let victim = random.usize(0..size);
         faults += 1;

@@ -414,7 +414,7 @@ pub(super) fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
 
 #[test]
 fn every_kind_of_bad_history_is_rejected_by_name() {
-    let wrong = not_caught(0..150);
+    let wrong = not_caught(0..effort::share(150));
     assert!(wrong.is_empty(), "{} not caught, the first: {}", wrong.len(), wrong[0]);
 }
 
@@ -458,7 +458,7 @@ pub(super) fn only(history: &History, ops: &[usize]) -> History {
 
 #[test]
 fn the_reported_operations_alone_prove_the_violation() {
-    for Bad { what, history, .. } in bad(400..500) {
+    for Bad { what, history, .. } in bad(400..400 + effort::share(100)) {
         let history = history.without_positions();
         let Verdict::Violation(violation) = check(&history, &Limits::default()) else { panic!("{what}: not caught") };
         let named = only(&history, &violation.ops);

@@ -53,7 +53,7 @@ pub(super) fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
 
 #[test]
 fn histories_of_a_single_copy_are_linearizable() {
-    let rejected = rejected(0..300);
+    let rejected = rejected(0..effort::share(300));
     assert!(rejected.is_empty(), "{} good histories rejected, the first: {}", rejected.len(), rejected[0]);
 }
 

@@ -70,7 +70,7 @@ fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
 #[test]
 fn a_good_history_is_linearizable_with_any_part_of_its_positions_and_versions() {
     let mut untold = 0;
-    for (seed, shape, execution) in executions(5000..5200) {
+    for (seed, shape, execution) in executions(5000..5000 + effort::share(200)) {
         for keep_positions in [0, 1, 2] {
             let mut rng = Rng::with_seed(seed);
             let mut history = History::new();
@@ -84,7 +84,7 @@ fn a_good_history_is_linearizable_with_any_part_of_its_positions_and_versions() 
             assert_eq!(verdict, Verdict::Linearizable, "seed {seed} {:?} unknown {}", shape.workload, shape.unknown);
         }
     }
-    assert!(untold > 1000, "{untold} say only some positions: hardly anything is tested");
+    assert!(untold > effort::share(1000), "{untold} say only some positions: hardly anything is tested");
 }
 
 fn versioned(op: Op, version: u64) -> Op {

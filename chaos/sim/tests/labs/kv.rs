@@ -32,7 +32,7 @@ impl Generic {
     fn run_under(&self, seed: u64) {
         let mut cluster = Cluster::new(seed, self.servers, conditions(self.unreliable), limits(self.max_log));
         let term = cluster.term(0).expect("it is up").0;
-        for round in 0..3 {
+        for round in 0..effort::share(3) {
             if self.random_keys {
                 let behaviours = (0..self.clients).map(|client| RandomKeys { client, keys: self.clients, round, count: 0 });
                 self.round(&mut cluster, behaviours);

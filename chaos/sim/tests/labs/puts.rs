@@ -47,7 +47,7 @@ impl Fight {
         let mut cluster = Cluster::new(seed, self.servers, conditions(self.unreliable), limits(self.max_log));
         let mut puts: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
         let (mut refused, term) = (0, cluster.term(0).expect("it is up").0);
-        for round in 0..3 {
+        for round in 0..effort::share(3) {
             let fighters = (0..self.clients).map(|client| Fighter::new(round, client, self.keys));
             let crowd = self.round(&mut cluster, fighters);
             if !self.unreliable && !self.restarts && !self.partitions {

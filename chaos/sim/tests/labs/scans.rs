@@ -34,7 +34,7 @@ impl PutAndScan {
         let mut cluster = Cluster::new(seed, 5, slow(conditions(false)), limits(self.snapshot_every));
         cluster.run_for_ms(1_000);
         let term = cluster.term(0).expect("it is up").0;
-        for round in 0..3 {
+        for round in 0..effort::share(3) {
             let crowd = self.round(&mut cluster, round);
             if !self.drops && !self.restarts && !self.partitions {
                 check_quiet(&cluster, term);
