@@ -23,7 +23,8 @@ use crate::state::map::Map;
 use crate::state::slot::{NewValue, Slot};
 use crate::state::views::{LiveMap, Slice, ViewId, Views};
 
-/// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most keys need a sixth of this.
+/// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most keys need a sixth of this. The separator of a
+/// leaf is not counted: keys of many KiB that differ only at their ends take twice their length.
 pub(crate) const KEY_BYTES: u64 = 192;
 
 #[derive(Default)]

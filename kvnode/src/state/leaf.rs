@@ -20,7 +20,7 @@ use wire::LeaseId;
 
 use crate::state::slot::{NewValue, Slot};
 
-/// Bytes of records in a leaf, unless it has only one. A new key moves half of them.
+/// Bytes of records in a leaf, unless it has only one. An insert moves half of these bytes on average.
 pub(super) const LEAF_LEN_MAX: usize = 8 << 10;
 const _: () = assert!(LEAF_LEN_MAX < 1 << 16, "offsets have 16 bits");
 
@@ -85,7 +85,7 @@ impl Leaf {
         }
         let (Ok(number) | Err(number)) = search;
         if search.is_err() {
-            self.places.insert(number, Place { key_hash: key_hash(key), offset: short(old.start) });
+            self.places.insert(number, Place { key_hash: key_hash(key), offset: to_u16(old.start) });
         }
         self.resize(number, len);
         let record = &mut self.records[old.start..][..len];
@@ -115,7 +115,7 @@ impl Leaf {
         }
         let offset = self.offset(number);
         let mut right = Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
-        right.places.iter_mut().for_each(|place| place.offset -= short(offset));
+        right.places.iter_mut().for_each(|place| place.offset -= to_u16(offset));
         self.places.shrink_to_fit();
         self.records.shrink_to_fit();
         right
@@ -149,7 +149,7 @@ impl Leaf {
             self.records.shrink_to_fit();
         }
         for place in &mut self.places[number + 1..] {
-            place.offset = short(usize::from(place.offset) + len - old.len());
+            place.offset = to_u16(usize::from(place.offset) + len - old.len());
         }
     }
 
@@ -183,6 +183,6 @@ fn key_hash(key: &[u8]) -> u16 {
     (crc32c::crc32c(key) >> 16) as u16
 }
 
-fn short(number: usize) -> u16 {
+fn to_u16(number: usize) -> u16 {
     u16::try_from(number).expect("at most LEAF_LEN_MAX")
 }

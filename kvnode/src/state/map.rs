@@ -36,13 +36,16 @@ impl Map {
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
     pub(crate) fn write<'v>(&mut self, key: &[u8], change: impl FnOnce(Option<Slot<&[u8]>>) -> Slot<NewValue<'v>>) -> Slot<NewValue<'v>> {
-        let (_, mut leaf) = self.leaf_mut(key);
+        let mut leaf = self.leaf_mut(key);
         let mut search = leaf.search(key);
         let slot = change(search.ok().map(|number| leaf.slot(number)));
         while !leaf.try_write(search, key, &slot) {
             self.split_for(key);
-            (_, leaf) = self.leaf_mut(key);
+            leaf = self.leaf_mut(key);
             search = leaf.search(key);
+        }
+        if search == Err(0) {
+            self.first_key_changed(key);
         }
         self.count += usize::from(search.is_err());
         slot
@@ -65,16 +68,12 @@ impl Map {
 
     /// Removes a key, after `before` has seen its slot. Returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8], before: impl FnOnce(Slot<&[u8]>)) -> bool {
-        let (separator, leaf) = self.leaf_mut(key);
+        let leaf = self.leaf_mut(key);
         let Some(number) = leaf.find(key) else { return false };
         before(leaf.slot(number));
         leaf.remove(number);
-        // An empty leaf goes. So does a separator that is longer than the first key: it would keep the memory of a deleted key.
-        let first_len = if leaf.count() > 0 { leaf.key(0).len() } else { 0 };
-        if first_len < separator.len() {
-            let separator = separator.clone();
-            let rest = self.leaves.remove(&separator).filter(|leaf| leaf.count() > 0);
-            self.leaves.extend(rest.map(|leaf| (leaf.key(0).into(), leaf)));
+        if number == 0 {
+            self.first_key_changed(key);
         }
         self.count -= 1;
         true
@@ -94,9 +93,20 @@ impl Map {
         self.leaves.iter().map(|(separator, leaf)| size_of::<(Key, Leaf)>() + separator.len() + leaf.allocated_len()).sum()
     }
 
+    /// Removes the leaf of this key if it is empty. Replaces a separator that is longer than the first key: it would keep the memory of a deleted one.
+    fn first_key_changed(&mut self, key: &[u8]) {
+        let (separator, leaf) = self.leaf(key);
+        let first_len = if leaf.count() > 0 { leaf.key(0).len() } else { 0 };
+        if first_len < separator.len() {
+            let separator = separator.clone();
+            let rest = self.leaves.remove(&separator).filter(|leaf| leaf.count() > 0);
+            self.leaves.extend(rest.map(|leaf| (leaf.key(0).into(), leaf)));
+        }
+    }
+
     /// Splits the leaf that has no room for this key.
     fn split_for(&mut self, key: &[u8]) {
-        let (_, leaf) = self.leaf_mut(key);
+        let leaf = self.leaf_mut(key);
         let (count, middle) = (leaf.count(), leaf.count() / 2);
         let (number, separator) = match leaf.search(key) {
             // Keys often come in order. Then the leaves stay full.
@@ -116,12 +126,12 @@ impl Map {
         before.next_back().expect(HAS_FIRST_LEAF)
     }
 
-    fn leaf_mut(&mut self, key: &[u8]) -> (&Key, &mut Leaf) {
+    fn leaf_mut(&mut self, key: &[u8]) -> &mut Leaf {
         let mut before = match Key::short(key) {
             Some(short) => self.leaves.range_mut(..=short),
             None => self.leaves.range_mut::<[u8], _>((Unbounded, Included(key))),
         };
-        before.next_back().expect(HAS_FIRST_LEAF)
+        before.next_back().expect(HAS_FIRST_LEAF).1
     }
 }
 
@@ -192,6 +202,7 @@ mod tests {
                     model.insert(key, new.with([kept, &added].concat()));
                 }
                 assert_eq!((map.count(), map.get(&from)), (model.len(), model.get(&from).map(Map::borrow_value)));
+                assert!(map.leaves.iter().skip(1).all(|(separator, leaf)| separator.len() <= leaf.key(0).len()));
                 for from in [Unbounded, Included(&from[..]), Excluded(&from[..])] {
                     let expected = model.range::<[u8], _>((from, Unbounded)).map(|(key, slot)| (&key[..], Map::borrow_value(slot)));
                     assert!(map.iter_from(from).eq(expected), "from {from:?}");

@@ -149,7 +149,7 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         self.before_write_with(key, value.written_at(), || value.clone());
     }
 
-    /// The same for a value that `copy` returns. It is called only if a view needs the value.
+    /// The same for a value that `copy` returns. `copy` is called only if a view needs the value.
     pub(crate) fn before_write_with<Q>(&mut self, key: &Q, written_at: Index, copy: impl FnOnce() -> V)
     where
         Q: Ord + ToOwned + ?Sized,
