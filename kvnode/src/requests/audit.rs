@@ -129,7 +129,10 @@ fn operation(op: &Op<'_>) -> Operation {
                 UserOp::Revoke { role: granted, prefix, .. } => of("user revoke", role(*granted, prefix)),
             }
         }
-        op => of_key("put", op.key().unwrap_or_default()),
+        Op::Transaction(_) => unreachable!("each of its writes is recorded"),
+        Op::Put { key, .. } | Op::PutLeased { key, .. } => of_key("put", key),
+        #[cfg(feature = "next-level")]
+        Op::Touch { key } => of_key("touch", key),
     }
 }
 
