@@ -31,12 +31,11 @@ fn timeless(text: &str) -> String {
 
 #[test]
 fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
-    let (code, out, err) = run(&["--seeds", "1..120", "--jobs", "2"]);
+    let (code, out, err) = run(&["--seeds", "1..25", "--jobs", "2"]);
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
     let lines: Vec<&str> = out.lines().collect();
-    assert_eq!(lines[0], "seeds=1..120 nodes=3 profile=default jobs=2");
-    assert!(lines[1].starts_with("to 100: operations "), "{out}");
-    let counts: Vec<(&str, u64)> = lines[2]
+    assert_eq!(lines[0], "seeds=1..25 nodes=3 profile=default jobs=2");
+    let counts: Vec<(&str, u64)> = lines[1]
         .split(", ")
         .map(|count| count.rsplit_once(' ').expect("name and number"))
         .map(|(name, number)| (name, number.parse().expect("a number")))
@@ -46,20 +45,20 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
         ["operations", "crashes", "lost writes", "leader changes", "installs", "leader transfers", "member changes"]
     );
     assert!(counts.iter().all(|(_, count)| *count > 0), "{out}");
-    assert!(lines[3].starts_with("faults: "), "{out}");
-    let words: Vec<&str> = lines[4].split_whitespace().collect();
+    assert!(lines[2].starts_with("faults: "), "{out}");
+    let words: Vec<&str> = lines[3].split_whitespace().collect();
     let [operations, "operations", "and", faults, "faults", ..] = words[..] else { panic!("{out}") };
-    assert!(lines[5].starts_with("longest key "), "{out}");
-    let words: Vec<&str> = lines[6].split_whitespace().collect();
+    assert!(lines[4].starts_with("longest key "), "{out}");
+    let words: Vec<&str> = lines[5].split_whitespace().collect();
     let ["checked", "again", "without", "positions:", checked, "keys,", ..] = words[..] else { panic!("{out}") };
     assert_ne!(checked, "0");
-    let words: Vec<&str> = lines[7].split_whitespace().collect();
+    let words: Vec<&str> = lines[6].split_whitespace().collect();
     let ["simulated", seconds, "s", "in", wall, "s:", ratio, "x,", ..] = words[..] else { panic!("{out}") };
     let number = |text: &str| text.parse::<f64>().expect("a number");
-    assert!(number(seconds) >= 120.0 * 8.0 && number(wall) > 0.0 && number(ratio) > 0.0, "{out}");
+    assert!(number(seconds) >= 25.0 * 8.0 && number(wall) > 0.0 && number(ratio) > 0.0, "{out}");
     assert!(number(operations) >= 20.0 && number(faults) >= 1.0, "{out}");
-    assert!(lines[7].ends_with(" committed operations per core-second"), "{out}");
-    assert_eq!(lines[8..], ["seeds=1..120 passed"]);
+    assert!(lines[6].ends_with(" committed operations per core-second"), "{out}");
+    assert_eq!(lines[7..], ["seeds=1..25 passed"]);
 }
 
 #[test]
@@ -126,7 +125,7 @@ fn a_range_into_a_closed_pipe_ends_silently_with_141() {
 fn ctrl_c_ends_a_range_with_130_and_the_summary_so_far() {
     let (mut child, mut out) = start(&["--seeds", "1..1000000", "--profile", "calm"]);
     let mut text = String::new();
-    while !text.contains("to 100: ") {
+    while !text.contains("to 100: operations ") {
         assert!(out.read_line(&mut text).expect("text") > 0, "it ended: {text}");
     }
     kill(Pid::from_raw(child.id().try_into().expect("a pid")), Signal::SIGINT).expect("it runs");

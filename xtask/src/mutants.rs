@@ -430,7 +430,7 @@ impl Lab {
             };
         }
         command.env("CARGO_TARGET_DIR", self.dir.join("build")).env("TMPDIR", self.tmp()).env("RUST_BACKTRACE", "0");
-        command.env("CARGO_INCREMENTAL", "1").env_remove("KVRAFT_QUICK");
+        command.env("CARGO_INCREMENTAL", "1");
         for name in ["KVRAFT_SEED", "PROPTEST_RNG_SEED"] {
             command.env(name, seed.to_string());
         }

@@ -215,7 +215,8 @@ impl Run {
         let mut outcome = Outcome { name: "build".into(), ..Outcome::default() };
         // The program of a next version, for tests of upgrades. It runs for seconds, so it is not optimised.
         let [kvnode, wire] = ["kvnode", "wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
-        let next = ["build", "--workspace", "--bin", "kvnode-next", "--features", "kvnode/next-level", &kvnode, &wire];
+        // With any test among its targets, cargo gives the dependencies the features with which they are compiled already.
+        let next = ["build", "--workspace", "--bin=kvnode-next", "--test=explore", "--features", "kvnode/next-level", &kvnode, &wire];
         for args in [&BUILD[..], &next] {
             if let Err(error) = shell::run(crate::cargo_for_tests().args(args)) {
                 outcome.fail(&format!("{error:#}"));

@@ -25,6 +25,7 @@ pub(crate) fn cargo_for_tests() -> Command {
         command.env("RUSTC_WRAPPER", root().join("xtask/quick-rustc"));
     }
     command.env("MALLOC_CONF", "thp:always"); // huge pages for the compiler's allocator
+    command.env_remove("KVRAFT_QUICK").env_remove("PROPTEST_CASES"); // a shell may still have those of a quick run
     command
 }
 

@@ -1,5 +1,6 @@
 //! A log at work: what is read, when it wants a seal or a segment, and what ends it.
 
+use std::borrow::Cow;
 use std::io::ErrorKind;
 
 use data::fake::{FakeDisk, FakeError};
@@ -61,6 +62,18 @@ fn unsaved_entries_stay_in_memory_with_any_cache_size() {
     for (index, entry) in (2..).zip(&entries) {
         assert_eq!(store.entry(Index(index)).expect("it is there"), entry, "from the disk now");
     }
+}
+
+#[test]
+fn evicted_entries_come_from_the_disk_and_unsaved_ones_are_not_evicted() {
+    let mut log = Log::new();
+    log.fill_segments(3);
+    let (next, unsaved) = (log.store.last_index().next(), entry(1, b"unsaved"));
+    log.store.stage(next, &[&unsaved]);
+    log.store.evict(next);
+    assert!(matches!(log.store.entries(next, next), Ok(Cow::Borrowed(bytes)) if bytes == unsaved));
+    assert!(matches!(log.store.entries(next.prev(), next), Ok(Cow::Owned(_))));
+    assert_eq!(log.store.entries(Index(1), next).expect("they are there"), [log.content.entries.concat(), unsaved].concat());
 }
 
 #[test]

@@ -328,6 +328,7 @@ fn inspect_shows_snapshots_and_what_will_be_removed() {
     assert_eq!(show(&log.disk), (expected.to_vec(), content(70_000)));
     log.disk.flip(&snapshot_path(id(2, 1)), 66_000, 1);
     let (lines, shown) = show(&log.disk);
+    assert_eq!(lines[1], expected[1], "its header is good");
     assert_eq!(lines[2], "snapshot/0000000000000002-0000000000000001.snap: bad snapshot chunk at offset 65608");
     assert!(shown.is_empty(), "its first chunk ends in the same piece as the damage");
 }

@@ -224,6 +224,15 @@ mod tests {
 
     const WAIT_US: u64 = 1_000_000;
 
+    #[test]
+    fn the_end_of_a_claim_is_reported_after_its_pace() {
+        let (mut watches, claim): (_, ClaimId) = (Watches::default(), (b"app/"[..].into(), Index(7)));
+        watches.wait_at_least(100, request(1), ReadQuery::Claim(claim.clone()), false, WAIT_US, 0);
+        assert!(!watches.is_due(100));
+        watches.claim_changed(&claim);
+        assert!(!watches.is_due(99) && watches.is_due(100));
+    }
+
     fn request(client: u64) -> RequestId {
         RequestId { client: ClientId(client), request_id: 9, kind: RequestKind::Watch, received_us: 0 }
     }

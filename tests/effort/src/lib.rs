@@ -1,4 +1,4 @@
-//! How many seeds and rounds a test runs. `cargo xtask test` sets `KVRAFT_QUICK`, and tests run a fifth of them.
+//! How many seeds, rounds and clients a test runs. `cargo xtask test` sets `KVRAFT_QUICK`, and tests run a fifth of them.
 //! `cargo xtask test --full`, CI, the mutants and a plain `cargo test` run all.
 
 const QUICK_DIVISOR: u8 = 5;

@@ -32,7 +32,7 @@ fn check(cluster: &Cluster, account: &Account) {
 fn kill_in_a_loop(choose: impl Fn(&Cluster) -> usize) {
     let mut cluster = Cluster::start(3);
     let load = Load::start(&cluster.endpoints(), CLIENTS);
-    for _ in 0..effort::share(ROUNDS) {
+    for _ in 0..effort::share(ROUNDS).max(2) {
         load.wait_progress(PROGRESS);
         let victim = choose(&cluster);
         cluster.kill(victim);
@@ -59,7 +59,7 @@ fn appends_survive_sigkill_of_a_follower_in_a_loop() {
 fn appends_survive_sigkill_of_all_in_a_loop() {
     let mut cluster = Cluster::start(3);
     let load = Load::start(&cluster.endpoints(), CLIENTS);
-    for _ in 0..effort::share(ROUNDS) {
+    for _ in 0..effort::share(ROUNDS).max(2) {
         load.wait_progress(PROGRESS);
         cluster.kill_all();
         cluster.start_all();

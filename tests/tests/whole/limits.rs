@@ -469,6 +469,7 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     // A node writes few such lines a second, and those of one listener may use them up.
     for ((line, address), connections) in [of_peers, of_clients].into_iter().zip(addresses).zip(&mut crowds) {
         wait_until("it says so", WAIT_MAX, || {
+            connections.drain(..SOURCES); // the node has closed the oldest
             connections.extend(crowd(address, SOURCES, SOURCES));
             said(&cluster, line) > 0
         });
