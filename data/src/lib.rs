@@ -44,7 +44,7 @@ mod lock;
 mod replacement; // replacing everything in it // one process per directory
 
 mod batch; // what one save writes
-mod cache; // the newest entries in memory
+mod cache; // consecutive entries in memory
 mod garbage; // deleting large files in slices
 mod recovery; // opening a log after a crash
 mod segment; // a file of batches

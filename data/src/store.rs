@@ -32,7 +32,7 @@ const HARD_STATE_LEN: u64 = 16;
 pub struct Options {
     /// The log is compacted at this size. Segments have a quarter of it. `None`: the default.
     pub max_log_bytes: Option<u64>,
-    /// Bytes of entries kept in memory.
+    /// Bytes of written entries kept in memory. Their buffer may be twice as long.
     pub cache_bytes: usize,
 }
 
@@ -349,7 +349,7 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
-    /// The encoded entries `first..=last`. They are not copied if all are in memory.
+    /// The encoded entries `first..=last`. They are not copied unless some were evicted.
     pub fn entries(&mut self, first: Index, last: Index) -> Result<Cow<'_, [u8]>, StoreError> {
         self.assert_present(first, last);
         let mut copy = Vec::new();
@@ -370,7 +370,7 @@ impl<D: Disk> Store<D> {
         self.coverage.take(out);
     }
 
-    /// Bytes that the last save has written.
+    /// Length of the last batch, in bytes.
     pub fn last_batch_len(&self) -> u64 {
         self.last_batch_len
     }

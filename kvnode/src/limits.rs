@@ -13,7 +13,7 @@ pub const CACHED_BYTES_MAX: usize = 16 << 20;
 /// Such a write is answered *busy* after this time, in microseconds: a client that heard nothing for longer would go to other nodes.
 pub const CACHED_WAIT_US_MAX: u64 = 300_000;
 
-/// A client that has stopped using its cache learns of the end of its claim after this time at the earliest, in microseconds. So the reply to the
+/// A client that has stopped using its cache and waits for the end of its claim is answered after this time at the earliest, in microseconds. So the reply to the
 /// writer does not compete with one to every cache.
 pub const UNUSED_CLAIM_PACE_US: u64 = 10_000;
 
@@ -142,7 +142,7 @@ pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 /// With many keys, the limit is one entry per this many keys if that is more, since the cost of a snapshot grows with the keys.
 pub const LOG_ENTRIES_PER_KEYS: u64 = 8;
 
-/// Bytes in one slice of a snapshot. It takes a fraction of a millisecond to encode, and one or two to write.
+/// Bytes in an ordinary slice of a snapshot. It takes a fraction of a millisecond to encode, and one or two to write.
 pub const SLICE_BYTES_MAX: usize = 256 << 10;
 
 /// A restored cluster begins so many positions after its backup. The old cluster may have gone on after that, but not so far: at 30,000 writes per second
@@ -152,8 +152,8 @@ pub const RESTORED_POSITIONS: u64 = 1_000_000_000_000;
 /// A state smaller than this is written in one slice.
 pub const SMALL_STATE_BYTES_MAX: u64 = 1 << 20;
 
-/// Limit of that single slice, with sessions and the fixed parts of keys. The rest goes into another one.
-pub const SMALL_SLICE_BYTES_MAX: usize = 4 << 20;
+/// Limit of that single slice, with sessions and the fixed parts of keys, and of a slice of a late snapshot.
+pub const LONG_SLICE_BYTES_MAX: usize = 4 << 20;
 
 /// Pause before the next snapshot, after one that was aborted or found the disk full.
 pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;
@@ -180,7 +180,7 @@ pub const TERM_JUMP_MAX: u64 = 1 << 32;
 /// Pause after a transfer that failed because of damaged bytes or a full disk.
 pub const TRANSFER_PAUSE_US: u64 = 1_000_000;
 
-/// Keys of a replaced state that are freed per tick. Freeing a million at once takes a tenth of a second.
+/// Keys of a replaced state that are freed per tick. Freeing all at once would stall the node.
 pub const FREED_KEYS_PER_TICK: usize = 10_000;
 
 /// Keys of a prefix that are deleted in one turn, at some 400 ns each.
@@ -205,5 +205,5 @@ pub(crate) const ELECTION_ROOM_BYTES: u64 = 4 << 10;
 /// After this many ticks without a save the log is sealed.
 pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
 
-/// The pause between two greetings to an address of `--peer`, in microseconds.
+/// The pause between two greetings to an address of `--peer`, in microseconds. An operator who starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;

@@ -27,9 +27,6 @@ use crate::settings::exposed;
 use crate::signals::{OnHangup, Signals};
 use crate::{first_admin, logging, memory, notify, port_owner};
 
-/// Recent entries kept in memory for followers that are a little behind.
-const CACHE_BYTES: usize = 16 << 20;
-
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
 
@@ -177,7 +174,7 @@ pub(crate) fn start(
         Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
     };
     let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes { Some(bytes) } else { None };
-    let opened = Store::open(disk, identity, Options { max_log_bytes: segments_for, cache_bytes: CACHE_BYTES });
+    let opened = Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
     let (first, last) = (recovered.base.index.next(), recovered.entries.last().map_or(recovered.base, |meta| meta.id()));
     let [incarnation, seed, link_seed, session @ ..] = random()?;

@@ -8,7 +8,7 @@ use data::{Disk, StoreError};
 use crate::config::MaxLogBytes;
 use crate::event::Event;
 use crate::limits::{
-    LOG_ENTRIES_DEFAULT, LOG_ENTRIES_PER_KEYS, SLICE_BYTES_MAX, SMALL_SLICE_BYTES_MAX, SMALL_STATE_BYTES_MAX, SNAPSHOT_PAUSE_US,
+    LOG_ENTRIES_DEFAULT, LOG_ENTRIES_PER_KEYS, LONG_SLICE_BYTES_MAX, SLICE_BYTES_MAX, SMALL_STATE_BYTES_MAX, SNAPSHOT_PAUSE_US,
 };
 use crate::replica::Replica;
 use crate::state::State;
@@ -103,10 +103,10 @@ impl<D: Disk> Replica<D> {
     fn write_slice(&mut self, state: &mut State, taking: &mut ImageEncoder, is_small: bool) -> Result<SliceStatus, StoreError> {
         // A snapshot that is late must grow as fast as the log, or the leader will soon refuse writes.
         let late_len = if self.log_is_longer_than(2, state) { self.store.last_batch_len() } else { 0 };
-        let slice_len = usize::try_from(late_len).unwrap_or(usize::MAX).clamp(SLICE_BYTES_MAX, SMALL_SLICE_BYTES_MAX);
+        let slice_len = usize::try_from(late_len).unwrap_or(usize::MAX).clamp(SLICE_BYTES_MAX, LONG_SLICE_BYTES_MAX);
         let content = &mut self.own_snapshot.content;
         content.clear();
-        let bytes_max = if is_small { SMALL_SLICE_BYTES_MAX } else { slice_len };
+        let bytes_max = if is_small { LONG_SLICE_BYTES_MAX } else { slice_len };
         let sliced = taking.slice(state, bytes_max, content);
         if sliced != SliceStatus::CutOff {
             self.store.write_snapshot(content)?;
