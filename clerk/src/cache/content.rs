@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
-use imbl::{OrdMap, OrdSet};
+use imbl::shared_ptr::DefaultSharedPtr;
+use imbl::{GenericHashMap, OrdSet};
 use raft::Index;
 use wire::{Change, ChangeKind, Item, Value};
 
 use crate::clerk::Reading;
 
 /// Memory of a key besides its own bytes and its value.
-const KEY_BYTES: usize = 200;
+const KEY_BYTES: usize = 250;
 
 /// The claim under which content may be read.
 #[derive(Debug)]
@@ -29,7 +30,9 @@ pub(super) struct Content {
     pub(super) position: Index,
     /// `None`: nobody may read it.
     pub(super) claim: Option<Arc<Claim>>,
-    known: OrdMap<Vec<u8>, Arc<Known>>,
+    known: GenericHashMap<Arc<[u8]>, Arc<Known>, foldhash::fast::RandomState, DefaultSharedPtr>,
+    /// The keys of `known`, for scans.
+    ordered: OrdSet<Arc<[u8]>>,
     /// Keys that this client is writing: the cluster may have either value.
     writing: OrdSet<Vec<u8>>,
     /// A key of which nothing is known does not exist.
@@ -70,21 +73,22 @@ impl Content {
         if !self.is_whole || self.writing.range::<_, [u8]>(range).next().is_some() {
             return None;
         }
-        let item = |(key, known): (&Vec<u8>, &Arc<Known>)| {
+        let item = |key: &Arc<[u8]>| {
+            let known = &self.known[key];
             let Value { version, modified, value, .. } = known.value.clone().filter(|_| !known.leased)?;
-            Some(Item { key: key.clone(), version, modified, value, lease: None })
+            Some(Item { key: key.to_vec(), version, modified, value, lease: None })
         };
-        self.known.range::<_, [u8]>(range).map(item).collect()
+        self.ordered.range::<_, [u8]>(range).map(item).collect()
     }
 
     /// The cluster has made these changes, all that there were up to `position`.
     pub(super) fn change(&mut self, position: Index, changes: &[Change]) {
         self.position = position;
         for Change { position: modified, kind, key, version, value, leased } in changes {
-            if self.known.get(key).is_some_and(|known| *modified <= known.position) {
+            if self.known.get(&key[..]).is_some_and(|known| *modified <= known.position) {
                 continue;
             }
-            let before = self.known.get(key).map(|known| known.value.clone());
+            let before = self.known.get(&key[..]).map(|known| known.value.clone());
             let new = |value| Some(Value { version: *version, modified: *modified, value, lease: None });
             let value = match (kind, before) {
                 (ChangeKind::Delete | ChangeKind::Expire, _) => None,
@@ -103,12 +107,15 @@ impl Content {
         self.forget(&key);
         if value.is_some() || !self.is_whole {
             self.bytes += KEY_BYTES + key.len() + value.as_ref().map_or(0, |value| value.value.len());
+            let key = Arc::<[u8]>::from(key);
+            self.ordered.insert(key.clone());
             self.known.insert(key, Arc::new(Known { value, position, leased, used: AtomicU32::new(self.round) }));
         }
     }
 
     fn forget(&mut self, key: &[u8]) {
         if let Some(known) = self.known.remove(key) {
+            self.ordered.remove(key);
             self.bytes -= KEY_BYTES + key.len() + known.value.as_ref().map_or(0, |value| value.value.len());
         }
     }
@@ -124,7 +131,7 @@ impl Content {
 
     /// Nothing is known any more.
     pub(super) fn clear(&mut self) {
-        (self.known, self.is_whole, self.bytes) = (OrdMap::new(), false, 0);
+        (self.known, self.ordered, self.is_whole, self.bytes) = Default::default();
     }
 
     /// These keys are being written.
@@ -140,7 +147,7 @@ impl Content {
         }
         let round = self.round;
         let age = |known: &Known| round.wrapping_sub(known.used.load(Ordering::Relaxed));
-        let mut keys: Vec<(u32, Vec<u8>)> = self.known.iter().map(|(key, known)| (age(known), key.clone())).collect();
+        let mut keys: Vec<(u32, Arc<[u8]>)> = self.known.iter().map(|(key, known)| (age(known), key.clone())).collect();
         keys.sort_unstable_by(|one, other| other.cmp(one));
         for (_, key) in keys {
             if self.bytes <= bytes_max / 10 * 9 {
