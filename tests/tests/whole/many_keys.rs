@@ -267,6 +267,7 @@ fn the_keys_of_a_prefix_are_deleted_at_one_position() {
     let cluster = Cluster::start(3);
     let pairs = (0..COUNT).map(|number| (format!("old/{number}").into_bytes(), Vec::new()));
     put_all(&cluster, pairs.chain([(b"older".to_vec(), b"stays".to_vec())]));
+    cluster.wait_equal(); // or a stale read may miss the last puts
     let count = |clerk: &mut Clerk, stale| {
         let range = Range { keys_only: true, stale, ..Range::prefix("old/") };
         clerk.scan(range).expect("it serves").collect::<Result<Vec<_>, _>>().expect("it serves").len()
