@@ -5,7 +5,7 @@
 //!
 //! | field                  | bytes                                                                      |
 //! |------------------------|----------------------------------------------------------------------------|
-//! | 1, 2, 4, 8, 16         | an unsigned integer of so many bytes, little-endian                        |
+//! | 1, 2, 4, 8, 16         | an unsigned integer of this many bytes, little-endian                      |
 //! | bool                   | 1: 0 no, 1 yes                                                             |
 //! | term, index            | 8: below 2^56                                                              |
 //! | node                   | 8: from 1, below 2^56                                                      |

@@ -23,7 +23,7 @@ fn run(heading: &str, then: &str) -> String {
 
 #[test]
 fn numbers_that_nobody_else_gets() {
-    assert_eq!(run("Numbers that nobody else gets", "kvcli incr invoices"), "invoice 1\n2\n");
+    assert_eq!(run("Unique numbers", "kvcli incr invoices"), "invoice 1\n2\n");
 }
 
 #[test]
