@@ -1,7 +1,7 @@
 //! The file of `kvcli backup`: all keys of a cluster at one log position.
 //!
 //! It has the format of a snapshot file (`data/src/snapshot.rs`): a header with cluster and position, then chunks with checksums, the last one marked. So a
-//! file that is cut off, changed or extended is recognised. Its time is that of the machine that made it, in milliseconds since 1970, and its term is 0.
+//! file that is truncated, changed or extended is detected. Its time is that of the machine that made it, in milliseconds since 1970, and its term is 0.
 //!
 //! The content is a record of type 3 (`wire/src/image.rs`) for each key, in byte order, and nothing else. Backups have no sessions, leases or locks:
 //! the clients that hold them do not come back with the data.
@@ -16,7 +16,7 @@ const READ_LEN: usize = 1 << 20;
 /// Tokens of `clerk` have seven bytes for a position, and the restored cluster needs higher ones.
 const POSITION_MAX: u64 = 1 << 55;
 
-/// What a complete backup has.
+/// The properties of a complete backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub cluster_id: ClusterId,
@@ -43,7 +43,7 @@ impl Writer {
         Writer { encoder: SnapshotEncoder::new(cluster_id, meta), record: Vec::new(), summary }
     }
 
-    /// Adds the next key, and appends what is complete to `out`.
+    /// Adds the next key, and appends any completed chunks to `out`.
     pub fn push(&mut self, key: &KeyImage<'_>, out: &mut Vec<u8>) {
         let before = out.len();
         self.record.clear();
@@ -88,7 +88,7 @@ impl From<SnapshotDamage> for Error {
     }
 }
 
-/// Reads a whole backup. `each` gets its position and a key. The keys are in byte order, each once; they count only if this succeeds.
+/// Reads a whole backup. `each` gets its position and a key. The keys are in byte order, each once; they are valid only if this function succeeds.
 pub fn read(mut file: impl Read, mut each: impl FnMut(Index, &KeyImage<'_>)) -> Result<Summary, Error> {
     let (mut decoder, mut bytes) = (SnapshotDecoder::of_any_cluster(), vec![0; READ_LEN]);
     let (mut content, mut keys, mut last_key) = (Vec::new(), 0, Vec::new());
@@ -105,7 +105,7 @@ pub fn read(mut file: impl Read, mut each: impl FnMut(Index, &KeyImage<'_>)) -> 
             return Err(Error::NotABackup);
         }
         let mut at = 0;
-        // The checksums are right, so other content than keys was written on purpose, for example in the snapshot of a node.
+        // The checksums are right, so any content other than keys was written on purpose, for example in the snapshot of a node.
         while let Some((record, len)) = decode_record(&content[at..]).map_err(|_| Error::NotABackup)? {
             let Record::Key(None, key) = record else { return Err(Error::NotABackup) };
             if *key.key <= last_key[..] {

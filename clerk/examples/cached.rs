@@ -1,4 +1,4 @@
-//! What a cache costs and brings: `cargo run --release -p clerk --example cached -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
+//! Measures the cost and the gain of a cache: `cargo run --release -p clerk --example cached -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -53,7 +53,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// What this machine needs to ask so many idle clients over TCP and to get their answers: the least that such a write can take longer.
+/// The time of a TCP round trip to `count` idle clients: a lower bound for the extra delay of a write of a cached key.
 fn bare_round(count: usize) -> io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut sockets = Vec::new();
@@ -74,7 +74,7 @@ fn bare_round(count: usize) -> io::Result<Duration> {
     Ok(median(times))
 }
 
-/// Reads all keys again and again, and returns how long each time took.
+/// Reads all keys repeatedly, and returns the duration of each pass.
 fn read(cached: &Cached, keys: &[String]) -> Vec<Duration> {
     let (began, mut rows) = (Instant::now(), Vec::new());
     while began.elapsed() < TIME {

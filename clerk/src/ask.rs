@@ -27,9 +27,9 @@ pub enum Ask {
         /// The key.
         key: Vec<u8>,
     },
-    /// Deletes all keys that begin like this, at one position.
+    /// Deletes all keys with a prefix, at one position.
     DeletePrefix {
-        /// The beginning of the keys. Empty: all keys.
+        /// The prefix. Empty: all keys.
         prefix: Vec<u8>,
     },
     /// Compare-and-swap: sets the value if the key is as expected.
@@ -75,7 +75,7 @@ pub enum Ask {
         /// The claim's token.
         token: Index,
     },
-    /// Waits until a claim holds its lock, or until that of a cache is unwanted, which only the leader knows.
+    /// Waits until a claim holds its lock, or until the claim of a cache is unwanted, which only the leader knows.
     WaitLock {
         /// The name of the lock.
         name: Vec<u8>,
@@ -83,7 +83,7 @@ pub enum Ask {
         token: Index,
         /// If nothing has changed after this time, the answer says so.
         wait_ms: u32,
-        /// For that of a cache: it is not used any more, so that the leader may end it.
+        /// For the claim of a cache: the client no longer uses it, so that the leader may end it.
         unused: bool,
     },
     /// Claims the keys with a prefix for a cache. The position of the answer is the claim's token, and the id of its lease.
@@ -183,11 +183,11 @@ pub enum UserChange {
     Grant(Grant),
     /// It loses a role.
     Revoke(Grant),
-    /// It gets a token with this hash. The one from before is not valid any more.
+    /// It gets a token with this hash, which replaces the previous token.
     SetToken(TokenHash),
 }
 
-/// What a [`Ask::Cas`] expects.
+/// The condition of an [`Ask::Cas`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Expectation {
     /// The key does not exist.

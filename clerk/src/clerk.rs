@@ -141,7 +141,7 @@ impl Clerk {
         Ok(LeaseId::granted_at(written.position))
     }
 
-    /// Renews a lease: its whole time begins again, at the latest when this call began. Returns false if it does not exist, or has ended.
+    /// Renews a lease: its TTL restarts, no earlier than the start of this call. Returns false if it does not exist, or has ended.
     pub fn keep_lease(&mut self, lease: LeaseId) -> Result<bool, ClerkError> {
         Ok(self.write(Ask::Lease(LeaseOp::Keep { lease }))?.outcome != WriteOutcome::LeaseNotFound)
     }
@@ -192,7 +192,7 @@ impl Clerk {
         }
     }
 
-    /// Sets the highest level that the cluster may have; `None`: whatever all members support. Returns the log index of the change.
+    /// Sets the highest level that the cluster may have; `None`: the highest that all members support. Returns the log index of the change.
     pub fn pin_level(&mut self, level: Option<u16>) -> Result<Index, ClerkError> {
         let call = self.submit(Ask::PinLevel { level }, self.options.timeout);
         match self.wait(call)? {
@@ -387,7 +387,7 @@ impl Clerk {
     pub(crate) fn wait_within_timeout(&mut self, call: CallNumber, mut stop: impl FnMut() -> bool) -> Result<Option<Answer>, ClerkError> {
         let began = Instant::now();
         loop {
-            // Read first, then check the time: the reply may have come while nobody waited.
+            // Read first, then check the time: the reply may have come before the caller began to wait.
             self.step(Duration::ZERO)?;
             if let Some(outcome) = self.finished.remove(&call) {
                 return outcome.map(Some);
@@ -413,7 +413,7 @@ impl Clerk {
         }
     }
 
-    /// Like `wait`, but returns `None` after this time, or when a watched descriptor is readable. The call goes on.
+    /// Like `wait`, but returns `None` after this time, or when a watched descriptor is readable. The call continues.
     pub(crate) fn wait_for(&mut self, call: CallNumber, wait: Duration) -> Result<Option<Answer>, ClerkError> {
         let (began, mut is_over) = (Instant::now(), false);
         loop {

@@ -219,7 +219,7 @@ impl Core {
         self.actions.push(Action::Send { connection, bytes, call: None });
     }
 
-    /// Whether greetings have a token, which nobody else must read.
+    /// Whether greetings have a token, which must be kept secret.
     pub fn has_token(&self) -> bool {
         self.token.is_some()
     }
@@ -490,7 +490,7 @@ impl Core {
         let server = self.servers.get_mut(id);
         server.failed = None;
         if let Link::Greeting { buffer, since_us, .. } = std::mem::replace(&mut server.link, Link::Down) {
-            // Otherwise the link is slow, and so will be its replies.
+            // Otherwise the link is slow, and its replies will be slow, too.
             if self.now_us < since_us + self.timeouts.connect_us {
                 server.failed_connections = 0;
             }
@@ -549,7 +549,7 @@ impl Core {
     fn tried_by(&self, call: &Call) -> Vec<Tried> {
         let mut reasons = call.reasons.clone();
         match call.phase {
-            // The last failure says more than that it is being dialled again.
+            // The last failure is more informative than "connecting".
             Phase::Joining(id) => {
                 let greeting = matches!(self.servers.get(id).link, Link::Greeting { .. });
                 reasons.entry(id).or_insert(if greeting { Reason::NoGreeting } else { Reason::ConnectTimeout });

@@ -68,16 +68,16 @@ pub enum ClerkError {
         /// The reason.
         reason: RejectedReason,
     },
-    /// Other clients have changed what a transaction had read, each time. Nothing was changed.
+    /// In every attempt, other clients changed keys that the transaction had read. Nothing was changed.
     #[error("not done: other clients were faster, {attempts} times")]
     Conflict {
         /// How often it was tried.
         attempts: u32,
     },
-    /// What a [`Buffered`](crate::Buffered) had not written yet is lost: its claim has ended, or the cluster could not be reached.
+    /// The buffered writes of a [`Buffered`](crate::Buffered) are lost: its claim has ended, or the cluster could not be reached.
     #[error("{}", buffer_lost(*unknown))]
     BufferLost {
-        /// The last transactions may have happened all the same, all of them or none.
+        /// The last transactions may still have been committed, all of them or none.
         unknown: bool,
     },
     /// An error of this machine.

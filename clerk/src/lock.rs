@@ -11,15 +11,15 @@ use crate::clerk::Clerk;
 use crate::core::Answer;
 use crate::error::ClerkError;
 
-/// A node replies after this time, also if others still hold the lock.
+/// A node replies after this time, even if others still hold the lock.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// How often the time that is left is looked at.
+/// The longest interval between two checks of the remaining time.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A lock that this client holds or waits for, as long as it renews it.
 ///
-/// Nobody else can have the lock before nothing is [`left`](Lock::left) of it. What is done under the lock must have ended by then, or must be refused by
-/// its receiver because of the [`token`](Lock::token), since a process can be paused at any moment.
+/// No other client can get the lock until [`left`](Lock::left) is zero. A process can be paused at any moment, so work under the lock must either end by then,
+/// or be fenced by its receiver with the [`token`](Lock::token).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lock {
     name: Vec<u8>,
@@ -38,12 +38,12 @@ impl Lock {
         self.token
     }
 
-    /// Whether it is held: it was free, and something is left of it.
+    /// Whether this client has got the lock, and it has not expired.
     pub fn is_held(&self) -> bool {
         self.is_held && !self.left().is_zero()
     }
 
-    /// It lasts at least for so long without another renewal, if no clock of the cluster runs faster than this one.
+    /// The time that the lock is sure to last without another renewal, if no clock of the cluster runs faster than this one.
     pub fn left(&self) -> Duration {
         self.renewed.map_or(Duration::ZERO, |renewed| (renewed + self.ttl).saturating_sub(since_boot()))
     }
@@ -53,7 +53,7 @@ impl Lock {
         self.ttl
     }
 
-    /// It is renewed when a third of its time has passed.
+    /// It is renewed when a third of its TTL has passed.
     fn until_renewal(&self) -> Duration {
         self.left().saturating_sub(self.ttl * 2 / 3)
     }
@@ -88,7 +88,7 @@ impl Clerk {
         Ok(Lock { name, shared, token: written.position, ttl, renewed, is_held: written.outcome == WriteOutcome::Done })
     }
 
-    /// Waits for a claimed lock, and renews the claim when that is due. A claim that has ended is made again, behind all others. It may return earlier,
+    /// Waits for a claimed lock, and renews the claim when that is due. A claim that has ended is made again, at the end of the queue. It may return earlier,
     /// also when a [watched descriptor](Clerk::watch_descriptor) is readable: call it until the lock is held.
     pub fn wait_for_lock(&mut self, lock: &mut Lock, wait: Duration) -> Result<(), ClerkError> {
         if lock.left().is_zero() {
@@ -121,11 +121,11 @@ impl Clerk {
         Ok(())
     }
 
-    /// Lets this time pass, and renews the lock when that is due. It may return earlier, also when a [watched descriptor](Clerk::watch_descriptor) is
-    /// readable: call it until the lock is given back, or nothing is left of it.
+    /// Waits for this time, and renews the lock when that is due. It may return earlier, also when a [watched descriptor](Clerk::watch_descriptor) is
+    /// readable: call it until the lock is released or has expired.
     pub fn keep_lock(&mut self, lock: &mut Lock, wait: Duration) -> Result<(), ClerkError> {
         if !lock.until_renewal().is_zero() {
-            // A suspended machine does not count its sleep here, so look again soon.
+            // This timeout does not advance while the machine is suspended, so check again soon.
             return self.step(wait.min(lock.until_renewal()).min(LOOK_AGAIN)).map(drop);
         }
         let began = since_boot();
@@ -140,14 +140,14 @@ impl Clerk {
         Ok(())
     }
 
-    /// Gives a lock back, or stops waiting for it. Returns false if it had ended before.
+    /// Releases a lock, or stops waiting for it. Returns false if it had ended before.
     pub fn unlock(&mut self, lock: Lock) -> Result<bool, ClerkError> {
         let timeout = self.options.timeout.min(lock.left().max(LOOK_AGAIN)); // after that it has ended anyway
         let call = self.submit(Ask::ReleaseLock { name: lock.name, token: lock.token }, timeout);
         Ok(self.wait_written(call)?.outcome != WriteOutcome::ClaimNotFound)
     }
 
-    /// Who holds the locks whose names begin like this, and who waits for them.
+    /// Lists the holders and waiters of the locks with this prefix.
     pub fn locks(&mut self, prefix: impl Into<Vec<u8>>) -> Result<Vec<LockClaim>, ClerkError> {
         let prefix = prefix.into();
         let (mut all, mut from, mut after) = (Vec::<LockClaim>::new(), prefix.clone(), Index(0));

@@ -46,7 +46,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether it refuses this client for good, not only for now.
+    /// Whether it refuses this client permanently.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, Reason::Refused(reason, _) if !matches!(reason, RefusedReason::TooManyConnections | RefusedReason::Loading))
     }

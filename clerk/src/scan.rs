@@ -79,7 +79,7 @@ impl<'a> Scan<'a> {
         Ok(Some(std::mem::take(&mut self.items).into()))
     }
 
-    /// The call has no deadline. Its timeout starts when somebody waits for it.
+    /// The call has no deadline. Its timeout starts when the caller waits for it.
     fn prefetch(&mut self, next: Option<Cursor>) -> Result<(), ClerkError> {
         if let Some(cursor) = next {
             self.next = Some(self.clerk.submit(Ask::ScanNext { cursor }, Duration::MAX));

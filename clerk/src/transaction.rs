@@ -33,7 +33,7 @@ pub(crate) trait Keys {
     fn commit(&mut self, transaction: OwnedTransaction) -> Result<bool, ClerkError>;
 }
 
-/// What a run of the closure has read and written. Its writes are sent together, after it has returned.
+/// The reads and writes of one run of the closure. Its writes are sent together, after it has returned.
 pub struct Transaction<'a> {
     keys: &'a mut dyn Keys,
     read: Read,
@@ -73,9 +73,9 @@ impl<'a> Transaction<'a> {
 
 impl Clerk {
     /// Runs `run`, and then writes everything that it has written, all or nothing, if no key that it has read has changed meanwhile. Otherwise it runs
-    /// again, with pauses, until the timeout of this clerk. So `run` must not do anything else that lasts. If it fails, nothing is written.
+    /// again, with pauses, until the timeout of this clerk. So `run` must have no other side effects. If it fails, nothing is written.
     ///
-    /// What `run` reads is consistent only if the transaction succeeds: a run that is repeated may have seen one key before and another one after a
+    /// The reads of `run` are consistent only if the transaction succeeds: a run that is repeated may have seen one key before and another one after a
     /// change.
     ///
     /// After [`ClerkError::Unknown`] the writes may have happened: do not run the transaction again, but settle it with [`Clerk::resume`], the token in the
@@ -131,7 +131,7 @@ impl Keys for Clerk {
     }
 }
 
-/// Runs the closure until what it has read is still so when its writes take effect.
+/// Runs the closure until it commits: the keys that it has read must be unchanged.
 pub(crate) fn run_until_done<T, E: From<ClerkError>>(
     keys: &mut dyn Keys,
     timeout: Duration,
@@ -158,7 +158,7 @@ pub(crate) fn run_until_done<T, E: From<ClerkError>>(
     }
 }
 
-/// Whether the keys are at one position as they were read. One read is always consistent.
+/// Whether the keys that were read are all unchanged at one position. A single read is always consistent.
 fn is_unchanged(keys: &mut dyn Keys, read: &Read) -> Result<bool, ClerkError> {
     if read.len() <= 1 {
         return Ok(true);
@@ -171,7 +171,7 @@ fn is_unchanged(keys: &mut dyn Keys, read: &Read) -> Result<bool, ClerkError> {
     Ok(read.iter().all(|(key, value)| versions.get(key).copied() == value.as_ref().map(|(version, _)| *version)))
 }
 
-/// Checks that all is as it was read, and writes.
+/// A transaction that checks that the keys read are unchanged, and makes the writes.
 fn checked(read: &Read, written: &Writes) -> OwnedTransaction {
     let mut transaction = OwnedTransaction::default();
     for (key, read) in read {

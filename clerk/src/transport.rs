@@ -22,7 +22,7 @@ use crate::resolve::{Lookup, Resolver, without_code};
 const RESOLVED: Token = Token(0); // sockets count from 1
 const WATCHED: Token = Token(usize::MAX);
 const READ_LEN: usize = 256 << 10;
-/// A token is worth as much as all that its user may do.
+/// A token grants all rights of its user.
 const EXPOSED_TOKEN: &str = "a token is sent to another machine only with TLS: set --tls-ca";
 /// Reads from one connection before the others get their turn.
 const READS_MAX: usize = 8;
@@ -321,7 +321,7 @@ impl Transport {
                 Ok(0) => return self.lose(token, Reason::Closed("ended by the node".into())),
                 Ok(count) => {
                     self.clients[socket.client].core.received(now_us, socket.connection, &self.read_buffer[..count]);
-                    // The socket is empty, with TLS not always. But an end of file that came with the same event causes no other event.
+                    // A short read means that the socket is empty, except with TLS. But an end of file that came with the same event causes no other event.
                     if count < self.read_buffer.len() && stream.is_drained() && !may_have_ended {
                         return;
                     }
@@ -370,7 +370,7 @@ fn lost(error: &io::Error) -> Reason {
     refusal(error).unwrap_or_else(|| Reason::Closed(without_code(error)))
 }
 
-/// If one side does not accept the other with TLS: trying again will not help.
+/// The reason if one side has refused the other in the TLS handshake. Trying again will not help.
 fn refusal(error: &io::Error) -> Option<Reason> {
     Refusal::of(error).map(|Refusal(why)| Reason::Refused(RefusedReason::Other, why.clone()))
 }

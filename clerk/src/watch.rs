@@ -10,10 +10,10 @@ use crate::clerk::Clerk;
 use crate::core::{Answer, CallNumber, Cursor, Page};
 use crate::error::ClerkError;
 
-/// A node replies after this time, also if nothing has changed. A lost node is noticed by then.
+/// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;
 
-/// What to watch, and from when on.
+/// The keys to watch, and the position to start from.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct WatchOptions {
     /// The keys. With `keys_only` there are no values. `limit` has no effect.
@@ -24,7 +24,7 @@ pub struct WatchOptions {
     pub with_state: bool,
 }
 
-/// News about the watched keys.
+/// An update of the watched keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Update {
     /// The keys as they are at one position, in pages. The changes after that position follow.
@@ -33,7 +33,7 @@ pub enum Update {
         position: Index,
         /// In byte order.
         items: Vec<Item>,
-        /// This is the first page. Everything that was known before is void.
+        /// This is the first page. Discard all earlier state.
         first: bool,
         /// This is the last page.
         last: bool,
@@ -73,7 +73,7 @@ impl Follow {
         (self.position, self.next_page) = (None, None);
     }
 
-    /// The next call. Its answer belongs into `take`.
+    /// The next call. Pass its answer to `take`.
     pub fn ask(&self) -> Ask {
         let range = self.options.range.clone();
         match (self.next_page, self.position) {
@@ -84,7 +84,7 @@ impl Follow {
         }
     }
 
-    /// The news in an answer, if any. After an error, too, `ask` continues after the last update.
+    /// The update in an answer, if any. After an error, too, `ask` continues after the last update.
     pub fn take(&mut self, answer: Result<Answer, ClerkError>) -> Result<Option<Update>, ClerkError> {
         match answer {
             Ok(Answer::Page(Page { items, position, next, .. })) => {

@@ -1,4 +1,4 @@
-//! Certificates and keys from files, and what follows from them for new connections.
+//! Certificates and keys from files, and the TLS configuration of new connections.
 
 use std::fmt;
 use std::os::unix::fs::PermissionsExt as _;
@@ -17,7 +17,7 @@ use crate::refusal::Refusal;
 use crate::socket::{Socket, server_name};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// From when on a node warns that its certificate expires.
+/// How long before the expiry of its certificate a node warns.
 const EXPIRES_SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
 /// No certificate is valid for longer, as far as this crate knows.
 const LONGEST_VALID: Duration = Duration::from_secs(100 * 366 * DAY.as_secs());
@@ -34,7 +34,7 @@ pub struct Files {
 }
 
 impl Files {
-    /// One file with everything, as `kvnode certs` makes it. Its first certificate is the own one, all others are CAs.
+    /// One file with everything, as `kvnode certs` makes it. Its first certificate is the owner's; all others are CAs.
     pub fn in_one(path: PathBuf) -> Files {
         Files { cert: path.clone(), key: path.clone(), ca: path }
     }
@@ -108,12 +108,12 @@ pub struct Node {
     for_anyone: Arc<ServerConfig>,
     /// For connections that this node dials.
     pub client: Client,
-    /// Until when others accept the certificate, in seconds since 1970. `None`: they refuse it.
+    /// When the certificate expires, in seconds since 1970. `None`: others refuse it already.
     pub valid_until_s: Option<u64>,
 }
 
 impl Node {
-    /// Also returns what an operator should know: others will refuse the certificate of the node `name`, now or soon, or the key is not secret.
+    /// Also returns warnings for the operator: others will refuse the certificate of the node `name`, now or soon, or the key is not secret.
     pub fn load(files: &Files, name: &str) -> Result<(Node, Vec<String>), FileError> {
         let (roots, own) = (roots(&files.ca, Some(&files.cert))?, Own::load(&files.cert, &files.key, &files.ca)?);
         let valid = own.valid_until_s(&roots, name);
@@ -178,7 +178,7 @@ impl Own {
         Ok(Own { certs, key: key_der, key_file: key.to_owned() })
     }
 
-    /// Until when others accept the certificate, in seconds since 1970. An error says why they refuse it now.
+    /// When the certificate expires, in seconds since 1970. An error says why others refuse it now.
     fn valid_until_s(&self, roots: &RootCertStore, name: &str) -> Result<u64, Refusal> {
         let certificate = ParsedCertificate::try_from(&self.certs[0])?;
         let algorithms = provider().signature_verification_algorithms.all;
@@ -189,7 +189,7 @@ impl Own {
         let now_s = UnixTime::now().as_secs();
         check(now_s)?;
         verify_server_name(&certificate, &server_name(name)?)?;
-        // The verification does not tell the time, so it is searched for.
+        // The verifier does not return the expiry, so find it by binary search.
         let (mut valid_s, mut invalid_s) = (now_s, now_s + LONGEST_VALID.as_secs());
         while valid_s + 1 < invalid_s {
             let between_s = u64::midpoint(valid_s, invalid_s);
@@ -206,10 +206,10 @@ pub fn exposed_key(path: &Path) -> Option<String> {
     (mode & 0o007 != 0).then(|| format!("{path}: every user of this machine can read this file, and pose as its owner: chmod 600 {path}"))
 }
 
-/// `own` is the file of the own certificate.
+/// `own` is the file of this side's certificate.
 fn roots(path: &Path, own: Option<&Path>) -> Result<Arc<RootCertStore>, FileError> {
     let mut roots = RootCertStore::empty();
-    // Nobody trusts what the owner of a certificate signs.
+    // The certificate of a node or client must not act as a CA.
     for certificate in certificates(path)?.into_iter().skip(usize::from(own == Some(path))) {
         roots.add(certificate).map_err(|error| FileError::new(path, error))?;
     }
@@ -235,7 +235,7 @@ fn unusable(key: &Path, error: &Error) -> FileError {
 
 #[expect(deprecated, reason = "the alternative has post-quantum key exchange, but is a far larger library in C")]
 fn provider() -> Arc<CryptoProvider> {
-    // Who dials chooses the group. P-384, which no client needs, takes so long that a flood of handshakes would stop a node.
+    // The dialling side chooses the key exchange group. P-384, which no client needs, takes so long that a flood of handshakes would stop a node.
     let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }

@@ -1,7 +1,7 @@
-//! A TCP connection, plain or with TLS 1.3, for one thread with many of them: [`Socket`] reads and writes like the socket in it, and never waits for a
+//! A TCP connection, plain or with TLS 1.3, for one thread with many of them: [`Socket`] reads and writes like the TCP socket that it wraps, and never waits for a
 //! handshake. Certificates come from files. Both sides of a connection show one, unless a client has none.
 //!
-//! This crate decides who is let in by certificate, and puts every failure into words for an operator. It knows no frames, members or clusters. A session
+//! This crate verifies certificates, and turns every failure into a message for an operator. It knows no frames, members or clusters. A session
 //! is never resumed: each connection checks the certificates again.
 //!
 //! ```no_run
@@ -16,7 +16,7 @@
 //! ```
 
 mod files; // certificates and keys
-mod refusal; // failures in words
+mod refusal; // error messages
 mod socket; // the connection
 mod subject; // the name of a client
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Why a connection has no TLS, in words for an operator.
+//! Why a TLS handshake has failed, as a message for an operator.
 
 use std::io;
 

@@ -32,25 +32,25 @@ pub struct Secured<S> {
     encrypted_len: usize,
     /// The last read has emptied the kernel's buffer.
     drained: bool,
-    /// Anything that was TLS has arrived.
+    /// Some TLS data has arrived.
     heard: bool,
     state: State,
     /// The first bytes, which were read to find out whether they are TLS. They come before those in the socket.
     first: Vec<u8>,
 }
 
-/// What may be said on a connection.
+/// The TLS state of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The other side may do without TLS, and has not said enough yet.
+    /// TLS is optional, and too few bytes have arrived to tell whether the other side uses it.
     Undecided,
     /// Everything is encrypted, after the handshake.
     Secured,
-    /// The other side does without TLS, and may.
+    /// TLS is optional, and the other side does not use it.
     Plain,
-    /// The other side does not use TLS, and is told in plain text that it must. What comes is read as it is, to be dropped.
+    /// The other side does not use TLS, and is told in plain text that it must. Input is read and dropped.
     NotSecured,
-    /// The handshake or a record was invalid. The other side has got an alert. Whatever else waits for it is not for everybody to read. What comes is dropped, too.
+    /// The handshake or a record was invalid. The other side has got an alert. Pending output is not sent, because it would be unencrypted. Input is dropped, too.
     Failed,
 }
 
@@ -71,7 +71,7 @@ impl<S> Socket<S> {
         Socket::Tls(Box::new(Secured { socket, session, encrypted_len: 0, drained: false, heard: false, state, first }))
     }
 
-    /// The same for a socket that was accepted, but the other side may also do without TLS. Its first bytes decide.
+    /// The same for a socket that was accepted, but TLS is optional. The first bytes of the other side decide.
     #[must_use]
     pub fn or_plain(mut self) -> Socket<S> {
         if let Socket::Tls(secured) = &mut self {
@@ -109,7 +109,7 @@ impl<S> Socket<S> {
         matches!(self, Socket::Tls(secured) if secured.state == State::Secured && secured.session.wants_write())
     }
 
-    /// Whether nobody can read along.
+    /// Whether the connection uses TLS.
     pub fn is_encrypted(&self) -> bool {
         matches!(self, Socket::Tls(secured) if secured.state == State::Secured)
     }
@@ -120,7 +120,7 @@ impl<S> Socket<S> {
         common_name(secured.session.peer_certificates()?.first()?)
     }
 
-    /// Checks that the certificate of the other side names it so. Without TLS nobody has one, and every name is right.
+    /// Checks that the certificate of the other side contains this name. Without TLS the check passes.
     pub fn check_name(&self, name: &str) -> Result<(), Refusal> {
         let Socket::Tls(secured) = self else { return Ok(()) };
         if secured.state == State::Plain {
@@ -137,7 +137,7 @@ pub fn check_name(name: &str) -> Result<(), Refusal> {
     server_name(name).map(drop)
 }
 
-/// The name as it stands in a certificate.
+/// The name as it appears in a certificate.
 pub(crate) fn server_name(name: &str) -> Result<ServerName<'static>, Refusal> {
     ServerName::try_from(name.to_owned())
         .map_err(|_| Refusal(format!("no certificate can name {name:?}: with TLS, names must be valid in DNS")))
@@ -150,7 +150,7 @@ impl<S: Read + Write> Socket<S> {
             && secured.state == State::Secured
         {
             secured.session.send_close_notify();
-            let _ = secured.flush(); // it is only polite: every frame has its length
+            let _ = secured.flush(); // close_notify is optional here: every frame has its length
         }
     }
 }
@@ -172,7 +172,7 @@ impl<S: Read + Write> Write for Socket<S> {
         }
     }
 
-    /// Writes what the handshake has left.
+    /// Writes pending handshake bytes.
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Socket::Plain(_) => Ok(()),
@@ -202,7 +202,7 @@ impl<S: Read + Write> Secured<S> {
         loop {
             match self.session.reader().read(bytes) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // Every frame has its length, so a missing farewell hides nothing.
+                // Every frame has its length, so a missing close_notify cannot hide a truncation.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 result => return result,
             }
@@ -262,7 +262,7 @@ impl<S: Read + Write> Secured<S> {
     }
 }
 
-/// What the other side has sent. Notes whether a read has emptied the kernel's buffer: then the caller need not ask again before the next event.
+/// Reads from the TCP socket. Notes whether a read has emptied the kernel's buffer: then the caller need not ask again before the next event.
 struct Input<'a, S> {
     socket: &'a mut S,
     drained: &'a mut bool,

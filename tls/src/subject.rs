@@ -33,12 +33,12 @@ pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
     None
 }
 
-/// The content of the first element, which must have this tag, and what is behind it.
+/// The content of the first element, which must have this tag, and the bytes after it.
 fn element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     any_element(der).filter(|(found, ..)| *found == tag).map(|(_, content, behind)| (content, behind))
 }
 
-/// Tag, content, and what is behind it.
+/// Tag, content, and the bytes after it.
 fn any_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let [tag, len, behind @ ..] = der else { return None };
     let (len, behind) = match usize::from(*len) {

@@ -1,4 +1,4 @@
-//! Who is let in, and what both sides are told. Certificates are made here, so that any of them can be wrong.
+//! Tests of accepted and refused handshakes, and of the errors on both sides. Certificates are made here, so that any of them can be wrong.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

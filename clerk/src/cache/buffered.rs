@@ -15,18 +15,18 @@ use crate::clerk::{Clerk, Reading, local};
 use crate::error::ClerkError;
 use crate::transaction::{Keys, Transaction, Writes};
 
-/// What is buffered is written after this time at the latest.
+/// The longest time that a write stays in the buffer.
 const FLUSH_AFTER: Duration = Duration::from_millis(50);
 /// Room for the check of the claim in a transaction, besides its key, in bytes.
 const CHECK_LEN: usize = 64;
 
 /// Keys with a prefix that only this client can write. Transactions run in memory, thousands of them between two writes to the cluster.
 ///
-/// Their results are *buffered*: they are certain only after [`flush`](Buffered::flush). Everything is written by itself within 50 ms, all or nothing, and when others
-/// want to write these keys. If this process dies or cannot reach the cluster, what was buffered last never happens; nobody has seen it. Others only see states between two
-/// transactions.
+/// Their results are *buffered*: they are durable only after [`flush`](Buffered::flush). The buffer is also written automatically, all or nothing, within 50 ms
+/// and when another client wants to write these keys. If this process dies or cannot reach the cluster, the buffered writes are lost; no other client has seen
+/// them. Other clients only see states between two transactions.
 ///
-/// After [`ClerkError::BufferLost`] every further call fails like that: make another one.
+/// After [`ClerkError::BufferLost`] every further call fails with that error: create a new `Buffered`.
 #[derive(Debug)]
 pub struct Buffered {
     cached: Cached,
@@ -35,11 +35,11 @@ pub struct Buffered {
     thread: Option<JoinHandle<()>>,
 }
 
-/// The buffer, for one thread at a time, in turns.
+/// A mutex that a busy thread cannot monopolise.
 #[derive(Debug, Default)]
 struct FairLock {
     buffer: Mutex<Buffer>,
-    /// Is held while waiting for the buffer. Otherwise a busy thread would take it again and again, and nobody could write it.
+    /// Held while waiting for the buffer. Otherwise a busy thread could lock it again at once, and starve the thread that flushes it.
     next: Mutex<()>,
 }
 
@@ -62,9 +62,9 @@ struct Buffer {
     /// The claim under which they were made.
     token: Index,
     written: Writes,
-    /// Transactions that are written to the cluster at once. What ran in memory meanwhile would not see them.
+    /// Transactions that are written to the cluster at once. Transactions in memory would not see their writes.
     direct_count: u32,
-    /// The last contents were not written, or perhaps not.
+    /// Set if the last flush has failed, or its outcome is unknown.
     lost: Option<Lost>,
 }
 
@@ -86,7 +86,7 @@ impl Buffered {
     /// Runs `run` in memory, and keeps its writes in the buffer. One transaction runs at a time. If it uses other keys, or if others are writing these, it is written to the
     /// cluster at once, like [`Clerk::transaction`], and may run more than once.
     ///
-    /// [`ClerkError::BufferLost`]: nothing of this one has happened or will, and transactions before it are lost.
+    /// [`ClerkError::BufferLost`]: this transaction has no effect, and earlier buffered ones are lost.
     pub fn transaction<T, E: From<ClerkError>>(&self, mut run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
         let mut buffer = self.lock()?;
         if let Some(token) = self.cached.memory.token(now_us)
@@ -119,7 +119,7 @@ impl Buffered {
         self.cached.transaction(run)
     }
 
-    /// Reads a key. What it returns is in the cluster.
+    /// Reads a key. The returned value is committed in the cluster.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Reading, ClerkError> {
         let mut buffer = self.lock()?;
         if buffer.written.contains_key(key.as_ref()) {
@@ -129,12 +129,12 @@ impl Buffered {
         self.cached.get(key)
     }
 
-    /// Writes what is buffered. Then all transactions before this call have happened.
+    /// Writes the buffer. After that, all earlier transactions are committed.
     pub fn flush(&self) -> Result<(), ClerkError> {
         self.lock()?.write(&self.cached)
     }
 
-    /// Fails once something was lost.
+    /// Fails once buffered writes were lost.
     fn lock(&self) -> Result<MutexGuard<'_, Buffer>, ClerkError> {
         let buffer = self.buffer.take();
         buffer.lost.map_or(Ok(buffer), |Lost { unknown }| Err(ClerkError::BufferLost { unknown }))
@@ -193,14 +193,14 @@ fn write_in_time(cached: &Cached, buffer: &FairLock, events: &Receiver<BufferEve
             continue;
         }
         let mut buffer = buffer.take();
-        let _ = buffer.write(cached); // the next call is told
+        let _ = buffer.write(cached); // the next call returns the error
         if last == Some(BufferEvent::Unwanted) {
             let _ = cached.send(Call::Leave).recv(); // before the next transaction begins under this claim
         }
     }
 }
 
-/// Reads the buffer, then the memory, then the cluster. Nobody else can write these keys meanwhile.
+/// Reads the buffer, then the memory, then the cluster. No other client can write these keys meanwhile.
 struct InMemory<'a> {
     cached: &'a Cached,
     written: &'a Writes,
@@ -235,7 +235,7 @@ fn has_room(buffer: &Writes, written: &Writes) -> bool {
     buffer.len() + written.len() < limits::KEYS_MAX && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
 }
 
-/// At least the encoded length, with the check of the claim.
+/// An upper bound of the encoded length, including the check of the claim.
 fn len(written: &Writes) -> usize {
     let write = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| key.len() + value.as_ref().map_or(0, Vec::len) + 16;
     CHECK_LEN + limits::KEY_LEN_MAX + written.iter().map(write).sum::<usize>()

@@ -22,15 +22,15 @@ use crate::lock::since_boot;
 use crate::transaction::{Keys, Transaction, run_until_done};
 use crate::transport::micros;
 
-/// How often the thread looks at the clock at least: a suspended machine does not count its sleep as waiting.
+/// The longest interval between two checks of the clock: a timeout does not advance while the machine is suspended.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Settings of a cache.
 #[derive(Clone, Copy, Debug)]
 pub struct CacheOptions {
-    /// If this client cannot be reached, others who write its keys wait for this long at most.
+    /// If this client cannot be reached, writers of its keys wait for at most this long.
     pub ttl: Duration,
-    /// Memory for keys and values, in bytes. Those that have not been read for longest make room.
+    /// Memory for keys and values, in bytes. The least recently read keys are evicted first.
     pub bytes_max: usize,
 }
 
@@ -60,14 +60,14 @@ pub struct Cached {
     timeout: Duration,
 }
 
-/// What the thread that writes the buffer is told.
+/// Events for the thread that writes the buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum BufferEvent {
     /// There is something in the buffer.
     Written,
     /// Others want to write the keys.
     Unwanted,
-    /// Nobody uses the buffer any more.
+    /// The buffer was dropped.
     Closed,
 }
 
@@ -107,7 +107,7 @@ impl Clerk {
 }
 
 impl Cached {
-    /// `buffer`: the thread that writes under the claim before it ends. Then nobody else can have the keys in a cache.
+    /// `buffer`: the thread that writes under the claim before it ends. With it, the claim is exclusive.
     pub(super) fn new(
         mut clerk: Clerk,
         prefix: Vec<u8>,
@@ -207,7 +207,7 @@ impl Cached {
         self.thread.misses.load(Ordering::Relaxed)
     }
 
-    /// Passes a call to the thread. Its answer can be received; there is none if the thread has ended.
+    /// Passes a call to the thread. Returns the channel for its answer, which stays empty if the thread has ended.
     pub(super) fn send(&self, call: Call) -> Receiver<Result<Answer, ClerkError>> {
         if matches!(&call, Call::Plain(ask) if !ask.is_write()) {
             self.thread.misses.fetch_add(1, Ordering::Relaxed);
@@ -260,7 +260,7 @@ impl Drop for Handle {
     fn drop(&mut self) {
         self.requests = None;
         self.wake();
-        // Others need not wait for the end of the claim.
+        // The thread releases the claim, so that other clients need not wait for its expiry.
         self.thread.take().map(JoinHandle::join);
     }
 }
@@ -277,12 +277,12 @@ struct Thread {
     calls: BTreeMap<CallNumber, PendingCall>,
     received: Receiver<Request>,
     wake: Arc<EventFd>,
-    /// Is told when the claim becomes unwanted.
+    /// Is notified when the claim becomes unwanted.
     buffer: Option<Sender<BufferEvent>>,
     was_unwanted: bool,
 }
 
-/// Who waits for the result of a call.
+/// The channel for the result of a call.
 type Answered = Sender<Result<Answer, ClerkError>>;
 
 enum PendingCall {
@@ -305,10 +305,10 @@ struct OwnWrite {
 
 impl Thread {
     fn run(mut self) {
-        // Set when nobody uses the cache any more: the claim has so long to end.
+        // Set when the cache is dropped: the deadline for ending the claim.
         let mut until = None;
         loop {
-            let _ = self.wake.read(); // it has no other content than that it is readable
+            let _ = self.wake.read(); // only resets the event
             loop {
                 match self.received.try_recv() {
                     Ok(request) => self.begin(request),
@@ -334,7 +334,7 @@ impl Thread {
             }
             self.was_unwanted = is_unwanted;
             let due = self.upkeep.due_us().map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us())));
-            let Ok(finished) = self.clerk.turn(due.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)) else { return }; // those who wait are told that it has ended
+            let Ok(finished) = self.clerk.turn(due.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)) else { return }; // waiting callers see that the thread has ended
             for (call, outcome) in finished {
                 if let Some(pending) = self.calls.remove(&call) {
                     self.finished(pending, outcome);
@@ -420,7 +420,7 @@ impl Thread {
     }
 }
 
-/// Whether the transaction can check one more thing, of this length.
+/// Whether the transaction has room for a check of the claim of this prefix.
 fn has_room(transaction: &OwnedTransaction, prefix: &[u8]) -> bool {
     let transaction = transaction.borrow();
     transaction.checks().len() < limits::KEYS_MAX && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX

@@ -1,4 +1,4 @@
-//! What a cache knows of its keys. Content never changes: new content takes its place. So a reader that loads it once sees one moment.
+//! The keys and values of a cache. Content is immutable and is replaced as a whole, so a reader that loads it once sees one point in time.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const KEY_BYTES: usize = 250;
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) token: Index,
-    /// Nobody else can write the keys before this time, unless this client has ended the claim.
+    /// No other client can write the keys before this time, unless this client has ended the claim.
     pub(super) until_us: AtomicU64,
 }
 
@@ -28,17 +28,17 @@ pub(super) struct Claim {
 pub(super) struct Content {
     /// The keys are as they were at this position, and have not changed since.
     pub(super) position: Index,
-    /// `None`: nobody may read it.
+    /// `None`: the content must not be read.
     pub(super) claim: Option<Arc<Claim>>,
     known: GenericHashMap<Arc<[u8]>, Arc<Known>, foldhash::fast::RandomState, DefaultSharedPtr>,
     /// The keys of `known`, for scans.
     ordered: OrdSet<Arc<[u8]>>,
     /// Keys that this client is writing: the cluster may have either value.
     writing: OrdSet<Vec<u8>>,
-    /// A key of which nothing is known does not exist.
+    /// All keys are cached, so a key that is missing here does not exist.
     is_whole: bool,
     bytes: usize,
-    /// Grows with every new content, to find out what is no longer read.
+    /// Grows with every new content, to find the least recently read keys.
     round: u32,
 }
 
@@ -55,7 +55,7 @@ struct Known {
 }
 
 impl Content {
-    /// What is known of a key; `None`: ask the cluster.
+    /// The cached state of a key; `None`: ask the cluster.
     fn get(&self, key: &[u8]) -> Option<Reading> {
         if self.writing.contains(key) {
             return None;
@@ -81,7 +81,7 @@ impl Content {
         self.ordered.range::<_, [u8]>(range).map(item).collect()
     }
 
-    /// The cluster has made these changes, all that there were up to `position`.
+    /// Applies these changes, which must be all changes up to `position`.
     pub(super) fn change(&mut self, position: Index, changes: &[Change]) {
         self.position = position;
         for Change { position: modified, kind, key, version, value, leased } in changes {
@@ -120,7 +120,7 @@ impl Content {
         }
     }
 
-    /// These were all keys at this position.
+    /// Replaces the content with the result of a complete scan at this position.
     pub(super) fn set_all(&mut self, position: Index, items: Vec<Item>) {
         self.clear();
         (self.is_whole, self.position) = (true, position);
@@ -129,7 +129,7 @@ impl Content {
         }
     }
 
-    /// Nothing is known any more.
+    /// Removes all keys.
     pub(super) fn clear(&mut self) {
         (self.known, self.ordered, self.is_whole, self.bytes) = Default::default();
     }
@@ -139,7 +139,7 @@ impl Content {
         self.writing = keys.collect();
     }
 
-    /// Begins the next round. If there is too much, it forgets the keys that have not been read for longest until a tenth of the memory is free.
+    /// Begins the next round. Above the limit, it evicts the least recently read keys until a tenth of the memory is free.
     pub(super) fn shrink(&mut self, bytes_max: usize) {
         self.round = self.round.wrapping_add(1);
         if self.bytes <= bytes_max {
@@ -163,12 +163,12 @@ impl Content {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     content: ArcSwapOption<Content>,
-    /// A reader has come since this was last cleared.
+    /// There was a read since this was last cleared.
     pub(super) is_used: AtomicBool,
 }
 
 impl Memory {
-    /// Replaces the content. `None`: nobody may read any more. Readers that have loaded the old content before this call has returned had the right to it.
+    /// Replaces the content. `None` stops all reads from memory. The old content is valid for readers that loaded it before this call returned.
     pub(super) fn replace(&self, content: Option<Content>) {
         self.content.store(content.map(Arc::new));
     }
@@ -184,7 +184,7 @@ impl Memory {
         read(content)
     }
 
-    /// Somebody wants to read, so a claim is worth its cost.
+    /// Records a read, which makes a claim worth its cost.
     pub(super) fn set_used(&self) {
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::Relaxed);

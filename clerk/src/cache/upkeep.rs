@@ -1,5 +1,5 @@
 //! Keeps the content of a cache and the claim under which it may be read. It makes no calls itself: the caller submits them and returns their results. So the
-//! simulator runs the same code, with clocks that run wrong.
+//! simulator runs the same code, with drifting clocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use crate::ask::{Ask, Range};
 use crate::clerk::Reading;
 use crate::error::ClerkError;
 
-/// A claim that others did not want is made again after this time at the earliest: they may write several keys. If most claims are soon unwanted, the pause grows.
+/// The shortest pause before an unwanted claim is made again: the writer may write several keys. If most claims soon become unwanted, the pause grows.
 const UNWANTED_PAUSE_US: u64 = 10_000;
 /// The longest such pause.
 const UNWANTED_PAUSE_US_MAX: u64 = 1_000_000;
-/// A claim should last for so many pauses.
+/// A claim should last for this many pauses.
 const PAUSES_PER_CLAIM: u64 = 10;
 /// The pause after a call that has failed.
 const FAILED_PAUSE_US: u64 = 100_000;
-/// Of its time without a renewal a claim is used for all but this part. So it ends here before it ends in the cluster, although the clocks there may run faster,
-/// by up to 5 %.
+/// The client stops using a claim one part in this many before its TTL is over. So the claim ends here before it ends in the cluster, even if the clocks there
+/// run up to 5 % faster.
 const MARGIN: u64 = 20;
-/// The leader answers after this time, also if nobody wants the end of the claim.
+/// The leader answers after this time, even if no writer waits for the claim.
 const WAIT_MS: u32 = 1_000;
 
 /// A call for the upkeep of a cache.
@@ -49,13 +49,13 @@ pub enum Job {
 #[derive(Debug)]
 pub struct Upkeep {
     prefix: Vec<u8>,
-    /// Others may cache the keys at the same time. Otherwise somebody may have to write something before the claim ends: see `leave`.
+    /// Others may cache the keys at the same time. Otherwise a buffer may have to be written before the claim ends: see `leave`.
     shared: bool,
     ttl_us: u64,
     bytes_max: usize,
     content: Content,
     pub(super) memory: Arc<Memory>,
-    /// When the calls that are under way were submitted.
+    /// The calls in flight, and when each was submitted.
     jobs: BTreeMap<Job, u64>,
     /// Claims that must be ended.
     released: BTreeSet<Index>,
@@ -63,7 +63,7 @@ pub struct Upkeep {
     left: BTreeMap<Index, u64>,
     /// The content is current from this position on.
     needed: Index,
-    /// The own writes under way, and up to which position the content needs the changes after the last one: by key.
+    /// By key: the number of this client's writes in flight, and the position that the content must reach after the last one.
     writing: BTreeMap<Vec<u8>, (u32, Index)>,
     /// No new call before this time, except those that end a claim.
     paused_until_us: u64,
@@ -75,7 +75,7 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// For the keys with this prefix. A claim that is not renewed lasts for `ttl_us`. If it is not `shared`, nobody else can cache these keys.
+    /// For the keys with this prefix. A claim that is not renewed lasts for `ttl_us`. If it is not `shared`, no other client can cache these keys.
     pub fn new(prefix: Vec<u8>, shared: bool, ttl_us: u64, bytes_max: usize) -> Upkeep {
         Upkeep {
             prefix,
@@ -123,7 +123,7 @@ impl Upkeep {
         }
         if !self.is_unwanted && left_us <= self.ttl_us / 3 * 2 && !self.jobs.contains_key(&Job::Renew(token)) {
             if !self.memory.is_used.swap(false, Ordering::Relaxed) {
-                // Nobody reads, so do not delay the writes of others.
+                // The cache is idle, so do not delay the writes of others.
                 self.is_unwanted = true;
                 if self.shared {
                     self.end_claim();
@@ -179,7 +179,7 @@ impl Upkeep {
                 self.claimed_us = began_us;
                 self.needed = self.needed.max(written.position);
                 if self.content.position == Index(0) {
-                    self.content.position = self.needed; // nothing is known, so nothing can be out of date
+                    self.content.position = self.needed; // an empty cache cannot be stale
                 }
                 self.publish();
             }
@@ -217,7 +217,7 @@ impl Upkeep {
         }
     }
 
-    /// Nobody reads any more: the next calls end the claim. Call it until there are none, since a claim may be under way.
+    /// Closes the cache: the next calls end the claim. Call it until no calls are left, since a request for a claim may be in flight.
     pub fn end(&mut self) {
         self.end_claim();
         self.memory.is_used.store(false, Ordering::Relaxed);
@@ -228,12 +228,12 @@ impl Upkeep {
         self.content.claim.is_none() && self.released.is_empty() && self.left.is_empty()
     }
 
-    /// Whether the claim is not shared, and others want to write the keys: write what must be written under it, then call `leave`.
+    /// Whether the claim is not shared, and others want to write the keys: flush the buffer, then call `leave`.
     pub fn is_unwanted(&self) -> bool {
         self.is_unwanted
     }
 
-    /// Ends an unwanted claim, and makes no new one before somebody reads again.
+    /// Ends an unwanted claim, and makes no new one before the next read.
     pub fn leave(&mut self, now_us: u64) {
         if self.is_unwanted {
             self.end_claim();
@@ -261,7 +261,7 @@ impl Upkeep {
         self.memory.replace(is_readable.then(|| self.content.clone()));
     }
 
-    /// Somebody wants to read, so a claim is worth its cost.
+    /// Records a read, which makes a claim worth its cost.
     pub fn set_used(&self) {
         self.memory.set_used();
     }
@@ -271,7 +271,7 @@ impl Upkeep {
         self.memory.get(key, || now_us)
     }
 
-    /// Whether what the cluster has read at `position` is still so.
+    /// Whether a value that was read at `position` is still current.
     fn is_current(&self, position: Index) -> bool {
         self.content.claim.is_some() && self.needed <= self.content.position && self.content.position <= position
     }
@@ -306,7 +306,7 @@ impl Upkeep {
         Some(token)
     }
 
-    /// A write that checks the claim `token` has ended: at this position, or without an effect. An error: perhaps it has an effect, so the claim must end.
+    /// A write that checks the claim `token` has ended: at this position, or without an effect. `Err`: the outcome is unknown, so the claim must end.
     pub fn has_written(&mut self, token: Index, keys: &[Vec<u8>], outcome: Result<Option<Index>, ()>) {
         let position = outcome.unwrap_or_default().unwrap_or_default();
         for key in keys {

@@ -113,7 +113,7 @@ impl Call {
         self.reasons.values().filter_map(|reason| if let Reason::PositionGone(oldest) = reason { Some(*oldest) } else { None }).min()
     }
 
-    /// How long a server may wait for a change before it replies. Only the first one waits. If another takes its place, a reply at once shows that it
+    /// How long a server may wait for a change before it replies. Only the first one waits. If another takes its place, an immediate reply shows that it
     /// is alive.
     pub(super) fn wait_ms(&self) -> u32 {
         match self.ask {

@@ -158,7 +158,7 @@ impl Servers {
         Some(ServerId(self.list.len() - 1))
     }
 
-    /// The server of a member. An existing connection to the node counts for more than its address: it may have another name here, and the address
+    /// The server of a member. An existing connection to the node takes precedence over its address: it may have another name here, and the address
     /// that it announces may not be reachable.
     pub(super) fn resolve(&mut self, node: Option<NodeId>, client_addr: &str) -> Option<ServerId> {
         let connected = self.list.iter().position(|server| node.is_some() && server.node == node && server.link.is_ready());

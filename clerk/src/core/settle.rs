@@ -73,7 +73,7 @@ impl Core {
                 self.servers.leader = None;
                 self.finish(number, Ok(Answer::Transferred { leader }));
             }
-            // An operator's change that was made by an earlier attempt is no refusal but a success.
+            // An operator's change that was made by an earlier attempt counts as a success, not as a refusal.
             (ask, Reply::Refused { message, denied }) => match call.maybe() && ask.op().is_some() {
                 false if denied => self.finish(number, Err(ClerkError::Denied { message })),
                 false => self.finish(number, Err(ClerkError::Declined { message })),
@@ -153,7 +153,7 @@ impl Core {
     pub(super) fn end_sweep(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
         let all = |is: fn(&Reason) -> bool| self.servers.ids().all(|id| call.reasons.get(&id).is_some_and(is));
-        // As long as one node has not said so, it may still have the changes.
+        // A node that has not reported the position as gone may still have the changes.
         let all_gone = all(|reason| matches!(reason, Reason::PositionGone(_)));
         if all_gone || all(Reason::is_refusal) || call.ask.is_bound() {
             self.time_out(number);
