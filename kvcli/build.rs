@@ -4,7 +4,7 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    // Built as a part of somebody else's repository, that one's commit would say nothing about us.
+    // If this is built inside another repository, the commit of that repository is meaningless here.
     if git(&["rev-parse", "--show-prefix"]).as_deref() != Some("kvcli/") {
         return;
     }
@@ -19,7 +19,7 @@ fn main() {
     }
 }
 
-/// What git says, run in this crate's directory; `None` if it says nothing, for whatever reason.
+/// The output of git, run in this crate's directory; `None` if it fails or prints nothing.
 fn git(args: &[&str]) -> Option<String> {
     let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
     let said = String::from_utf8(output.stdout).ok()?.trim().to_string();

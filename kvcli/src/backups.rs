@@ -64,7 +64,7 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
     })
 }
 
-/// Bytes of a backup that wait to be synced. On a disk that a node uses as well, its writes wait behind them.
+/// The most bytes of a backup that may be unsynced. If a node uses the same disk, its syncs have to wait for them.
 const UNSYNCED_MAX: usize = 4 << 20;
 
 fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failure> {

@@ -27,7 +27,7 @@ pub(crate) struct Interrupts {
 }
 
 impl Interrupts {
-    /// All that would end the process, so that it can say what has become of its writes.
+    /// Catches all signals that would end the process, so that it can report the outcome of its writes.
     pub(crate) fn catch() -> Result<Interrupts, Failure> {
         Interrupts::of(&ending_signals())
     }
@@ -104,7 +104,7 @@ pub(crate) fn ending_signals() -> Vec<Signal> {
     [Signal::SIGINT, Signal::SIGTERM].into_iter().chain(hangup).collect()
 }
 
-/// Whether this process ignores the signal, as its parent has told it.
+/// Whether this process ignores the signal, as inherited from its parent.
 fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());

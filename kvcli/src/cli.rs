@@ -485,7 +485,7 @@ impl LeaseArgs {
         self.ttl.map(NewLease::from).or(self.lease.map(NewLease::from))
     }
 
-    /// The same options, with a blank behind them.
+    /// The same options, followed by a space.
     pub(crate) fn repeat(self) -> String {
         match self {
             LeaseArgs { ttl: Some(ttl), .. } => format!("--ttl={} ", one_word(ttl)),

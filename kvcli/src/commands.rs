@@ -195,7 +195,7 @@ fn status(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Uses a linearizable read, since only that proves that a leader serves. It reads no key, so everybody may do that.
+/// Uses a linearizable read, since only that proves that a leader serves. It reads no key, so it needs no role.
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;

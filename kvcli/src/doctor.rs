@@ -24,7 +24,7 @@ const CLOCKS_COMPARED_FOR: Duration = Duration::from_secs(2);
 const CLOCK_TOLERANCE: f64 = 0.01;
 /// Syncs of a good disk take a few milliseconds at most.
 const SLOW_SYNC_US: u64 = 50_000;
-/// The figure is that of the last minutes. Of a few syncs the slowest one decides.
+/// The figure covers the last minutes. If there were only a few syncs, the slowest one determines it.
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
 /// A disk must have room for a new snapshot beside the old one, and for the log that grows meanwhile.
 const ROOM_FOR_SNAPSHOTS: u64 = 3;
@@ -55,7 +55,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     };
     let first = look(&mut clerk)?;
     let clocks = clocks(&mut clerk, &first)?;
-    let overview = look(&mut clerk)?; // what an election had caused is over by now
+    let overview = look(&mut clerk)?; // the effects of an election are over by now
     let findings: Vec<Finding> = problems(&overview, settings.tls.is_used()).into_iter().chain(clocks).chain(warnings(&overview)).collect();
     say(|out| match settings.mode {
         Mode::Json => document(out, &findings),
@@ -125,7 +125,7 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     Some(Finding { member: Some(name.to_owned()), finding: problem.to_string(), next })
 }
 
-/// What `status` does not count as a problem yet.
+/// Findings that `status` does not count as problems yet.
 fn warnings(overview: &Overview) -> Vec<Finding> {
     let nodes: Vec<&NodeStatus> = overview.rows.iter().filter(|row| row.member.is_some()).filter_map(Row::status).collect();
     let mut findings: Vec<Finding> = nodes.iter().flat_map(|node| disk_and_memory(node, Some(node.id) == overview.leader)).collect();
@@ -160,7 +160,7 @@ fn disk_and_memory(node: &NodeStatus, leads: bool) -> Vec<Finding> {
     findings
 }
 
-/// What should be the same on all members.
+/// Settings that differ between members but should not.
 fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |finding: &str, found: String, next: &str| {

@@ -143,7 +143,7 @@ impl<'a> Event<'a> {
     }
 }
 
-/// Up to where a watch has reported all changes.
+/// The position up to which a watch has reported all changes.
 #[derive(Serialize)]
 pub(crate) struct Watched {
     pub(crate) position: u64,
@@ -305,7 +305,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// The bytes of a field: it is text, or has `_b64` behind its name.
+/// The bytes of a field: it is text, or its name ends in `_b64`.
 pub(crate) fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Vec<u8>, String> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into_bytes()),

@@ -61,7 +61,7 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
             let status = leases.iter().find(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
             (status.remaining_ms, status.ttl_ms)
         }
-        // Only those who may read all keys see leases. It should last until the next renewal.
+        // Listing leases needs the role to read all keys. Without it, assume that the lease lasts until the next renewal.
         Err(ClerkError::Denied { .. }) => (ms(every) + 1, ms(every) + 1),
         Err(error) => return Err(plainly(error)),
     };

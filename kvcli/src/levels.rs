@@ -1,4 +1,4 @@
-//! `cluster level` and `cluster pin-level`: what all members may use, and whether that may grow.
+//! `cluster level` and `cluster pin-level`: show the level of the cluster, and keep it from rising.
 
 use std::io::Write;
 
@@ -42,7 +42,7 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     })
 }
 
-/// As the node with the newest state says.
+/// The level according to the node with the newest state.
 fn level_of(overview: &Overview) -> Option<Level> {
     let statuses = || overview.rows.iter().filter_map(|row| row.status());
     let newest = statuses().max_by_key(|status| status.applied_index)?;

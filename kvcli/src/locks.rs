@@ -24,7 +24,7 @@ use crate::settings::{Settings, clerk};
 
 const COLUMNS: [&str; 5] = ["LOCK", "TOKEN", "STATE", "KIND", "LEFT"];
 
-/// The parts of a lock's time that are left when its command gets SIGTERM, and then SIGKILL, because the lock cannot be renewed.
+/// The fractions of a lock's TTL that are left when its command gets SIGTERM, and then SIGKILL, because the lock cannot be renewed.
 const TERM_LEFT: f64 = 0.4;
 const KILL_LEFT: f64 = 0.1;
 
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     result
 }
 
-/// Waits for the lock, does what it is for, and gives it back.
+/// Waits for the lock, runs the command or waits for a signal, and releases the lock.
 fn held(
     clerk: &mut Clerk,
     mut lock: Lock,
@@ -115,7 +115,7 @@ fn wait(clerk: &mut Clerk, lock: &mut Lock, args: &LockArgs, settings: &Settings
     Err(Failure::No(format!("the lock {} has ended: it could not be renewed in time, or was released", shown(args.name.as_ref()))))
 }
 
-/// Runs a command while the lock is held. It ends before the lock can be anybody else's.
+/// Runs a command while the lock is held. It ends before another client can get the lock.
 fn run_command(clerk: &mut Clerk, lock: &mut Lock, words: &[OsString], settings: &Settings, signals: &Interrupts) -> Result<(), Failure> {
     let group = match Group::start(words, lock.token().0) {
         Ok(group) => group,
@@ -135,7 +135,7 @@ fn run_command(clerk: &mut Clerk, lock: &mut Lock, words: &[OsString], settings:
             group.send(signal);
         }
         if lock.left() <= term_left && !is_lost {
-            clerk.keep_lock(lock, term_left / 4).map_err(plainly)?; // perhaps only this process stood still
+            clerk.keep_lock(lock, term_left / 4).map_err(plainly)?; // perhaps only this process was paused
         }
         let left = lock.left();
         let is_late = left <= term_left && !std::mem::replace(&mut is_lost, true);
@@ -151,7 +151,7 @@ fn run_command(clerk: &mut Clerk, lock: &mut Lock, words: &[OsString], settings:
         clerk.keep_lock(lock, until.max(Duration::from_millis(1))).map_err(plainly)?;
     };
     if is_lost || is_told {
-        group.send(Signal::SIGKILL); // what its first process has left behind
+        group.send(Signal::SIGKILL); // the remaining processes of the group
     }
     if code == 0 { Ok(()) } else { Err(Failure::Exited(code)) }
 }

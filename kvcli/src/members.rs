@@ -1,4 +1,4 @@
-//! `member` and `transfer-leader`: who belongs to the cluster, and who leads it.
+//! `member` and `transfer-leader`: list and change the members, and transfer leadership.
 
 use std::io::Write;
 

@@ -49,7 +49,7 @@ fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))
 }
 
-/// Whether so many words would be the command's value if they were not an option.
+/// Whether this many words would be the command's value if they were not an option.
 fn could_be_value(words: &[OsString], at: usize, count: usize) -> bool {
     let mut words = words.to_vec();
     words.splice(at..at + count, [PLAIN.into()]);

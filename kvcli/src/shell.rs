@@ -156,7 +156,7 @@ impl Shell<'_> {
             Err(error) => return Step::Done(exit::not_a_command(&error, &line, json)),
         };
         match &cli.command {
-            // The demo blocks all signals for good.
+            // The demo blocks all signals permanently.
             Command::Shell | Command::Demo(_) => refuse(format!("{}: not in a shell", cli.command.name())),
             command if self.is_script && command.reads_stdin() => {
                 refuse(format!("{}: in a script, standard input is the script: give what it would read there, or a file", command.name()))

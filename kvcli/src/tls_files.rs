@@ -1,4 +1,4 @@
-//! How nodes and this program know each other: `--tls-ca`, `--tls-cert`, `--tls-key` and `--token-file`.
+//! The options for TLS and tokens: `--tls-ca`, `--tls-cert`, `--tls-key` and `--token-file`.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ impl TlsArgs {
         tls.into_iter().chain([("token-file", &self.token_file)]).filter_map(|(name, file)| Some((name, file.as_ref()?)))
     }
 
-    /// What is not given here is as in `other`.
+    /// Options that are not set are taken from `other`.
     pub(crate) fn or(self, other: &TlsArgs) -> TlsArgs {
         // The files for TLS belong together.
         let other = match [&self.tls, &self.tls_ca, &self.tls_cert, &self.tls_key].iter().any(|file| file.is_some()) {
@@ -71,7 +71,7 @@ impl TlsFiles {
     ) -> Result<TlsFiles, Failure> {
         let token = file(&args.token_file, "--token-file", "KVCLI_TOKEN_FILE")?;
         let three = [&args.tls_ca, &args.tls_cert, &args.tls_key];
-        // The variable for one file goes before those for three, but not before their options.
+        // `KVCLI_TLS` overrides the variables for the three separate files, but not their options.
         let one = match three.iter().any(|option| option.is_some()) {
             true if args.tls.is_some() => {
                 return Err(Failure::Usage("--tls has everything in one file: leave out --tls-ca, --tls-cert and --tls-key".into()));

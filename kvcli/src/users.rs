@@ -1,4 +1,4 @@
-//! `user`: who may read and write which keys.
+//! `user`: manages users, their tokens and their roles.
 
 mod args; // its options
 
@@ -56,7 +56,7 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
     }
 }
 
-/// A file that can replace `path` at once: another program may read it.
+/// A file that can replace `path` atomically: another program may read it.
 fn write_beside(path: &Path, secret: &str) -> std::io::Result<NamedTempFile> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = NamedTempFile::new_in(dir)?; // only its owner can read it

@@ -1,7 +1,7 @@
 //! `kvcli watch`: reports changes of keys as they happen, as lines or to a command, or keeps a directory of files equal to them.
 
 mod command; // the command of `--exec`
-mod event; // what is reported
+mod event; // the reported events
 mod file_name; // keys that can be files
 mod folder; // the directory of `--into`, and nothing outside it
 mod into; // `--into`

@@ -1,7 +1,7 @@
 use clap::ValueEnum;
 use wire::limits::{SESSION_WINDOW, VALUE_LEN_MAX};
 
-/// How a bench is asked for.
+/// The options of `kvcli bench`.
 #[derive(Clone, PartialEq, Eq, Debug, clap::Args)]
 pub(crate) struct BenchArgs {
     /// What every client does.

@@ -15,11 +15,11 @@ use super::load::{KEYS, name};
 const ROW: u64 = 1_000;
 /// The pause after a row.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Of a read that is not answered. The end of the bench waits for it.
+/// The timeout of a read. The end of the bench waits for it.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Few enough that all are in memory within a second.
 const KEYS_READ_MAX: u64 = 1_000;
-/// No read takes longer; if it does, this is counted.
+/// Longer reads are counted as this.
 const NS_MAX: u64 = 1_000_000_000;
 
 pub(super) struct Caches {
@@ -27,7 +27,7 @@ pub(super) struct Caches {
     threads: Vec<JoinHandle<Reads>>,
 }
 
-/// What these clients have read.
+/// The results of these clients.
 pub(super) struct Reads {
     all: u64,
     from_memory: u64,
@@ -36,7 +36,7 @@ pub(super) struct Reads {
 }
 
 impl Caches {
-    /// Starts so many clients. They cache all keys of the bench, and read the first of them.
+    /// Starts the clients. They cache all keys of the bench, and read the first of them.
     pub(super) fn start(
         count: u32,
         endpoints: &[String],
@@ -56,7 +56,7 @@ impl Caches {
         Ok(Caches { is_over, threads })
     }
 
-    /// Ends them, and returns what they have read together.
+    /// Stops them, and returns their combined results.
     pub(super) fn end(&mut self) -> Reads {
         self.is_over.store(true, Ordering::Relaxed);
         let mut sum = Reads::new();
@@ -70,7 +70,7 @@ impl Caches {
 }
 
 impl Drop for Caches {
-    /// Also after Ctrl-C their claims must end, since others would wait for them.
+    /// Their claims must end even after Ctrl-C, since writers would wait for them.
     fn drop(&mut self) {
         self.end();
     }

@@ -13,7 +13,7 @@ use clerk::token::Token;
 use clerk::transport::{Transport, micros};
 use wire::{Condition, KeyWrite, OwnedTransaction, WriteOutcome, Written};
 
-/// The beginning of all keys.
+/// The prefix of all keys.
 pub(super) const KEYS: &str = "bench/";
 /// Calls in flight of all clients while keys are prepared: enough for full batches, without a high load.
 const PREPARING_IN_FLIGHT_MAX: usize = 1024;
@@ -43,7 +43,6 @@ pub(super) struct Load {
     failure: Option<ClerkError>,
 }
 
-/// One client.
 #[derive(Default)]
 struct BenchClient {
     /// Calls in flight.

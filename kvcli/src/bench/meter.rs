@@ -34,7 +34,6 @@ pub(crate) struct Report {
     /// The median time of such a read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_ns: Option<u64>,
-    /// The first error.
     #[serde(skip)]
     pub first_error: Option<String>,
     /// Processor time of the bench itself, in percent of one core.

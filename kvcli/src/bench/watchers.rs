@@ -20,7 +20,7 @@ pub(super) struct Watchers {
 }
 
 impl Watchers {
-    /// Starts so many watchers of the keys that begin with `prefix`.
+    /// Starts watchers of the keys that begin with `prefix`.
     pub(super) fn start(
         count: u32,
         endpoints: &[String],

@@ -42,7 +42,7 @@ impl Controls<'_> {
         [r"\status", r"\kill", r"\restart", r"\pause", r"\resume"].map(str::to_owned).into()
     }
 
-    /// The names that can stand for a node.
+    /// The words that can name a node.
     pub(crate) fn nodes(&self) -> Vec<String> {
         self.0.cluster.nodes.iter().map(|node| node.name.clone()).chain(["leader".to_owned()]).collect()
     }

@@ -29,7 +29,7 @@ impl LoadArgs {
         self.file.as_ref().is_none_or(|file| file.as_os_str() == "-")
     }
 
-    /// FILE and the options that say what it is, quoted for a shell, with a blank behind each.
+    /// FILE and the options that say what it is, quoted for a shell, each followed by a space.
     pub(crate) fn repeat_input(&self) -> String {
         let mut words = String::new();
         if let Some((key, value)) = &self.csv {

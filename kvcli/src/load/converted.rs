@@ -16,7 +16,7 @@ type Pairs = Box<dyn Iterator<Item = io::Result<(Vec<u8>, Vec<u8>)>> + Send>;
 pub(super) struct Converted {
     pairs: Pairs,
     line: Vec<u8>,
-    /// So many bytes of the line were read.
+    /// The number of bytes of the line that were read.
     read: usize,
 }
 

@@ -1,8 +1,8 @@
-//! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are no text have escapes as in C.
+//! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are not printable have escapes as in C.
 
 use std::io::{self, BufRead, Bytes, ErrorKind};
 
-/// The strings of a list, one after the other. An error of the kind `InvalidData` means that the input is no such list.
+/// The strings of a list, one after the other. An error of the kind `InvalidData` means that the input is not such a list.
 pub(super) struct Strings<R> {
     input: Bytes<R>,
     /// Counts them, to name the one with an error.

@@ -47,7 +47,7 @@ impl Completer for Completion {
     }
 }
 
-/// What can stand at the cursor.
+/// The kind of word that is expected at the cursor.
 #[derive(PartialEq, Eq, Debug)]
 enum Expected {
     Word(Vec<String>),
@@ -106,7 +106,7 @@ fn keys(endpoints: &[String], options: &Options, namespace: &Namespace, prefix: 
     offered
 }
 
-/// What can follow these words and begins with `word`.
+/// The words that can follow these words and begin with `word`.
 fn expected(earlier: &[OsString], word: &str) -> Expected {
     let definition = cli::definition();
     let commands = || definition.get_subcommands().map(|command| command.get_name().to_owned());

@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::output;
 use crate::settings::Settings;
 
-/// After a signal the command may finish what it does for so long.
+/// The time that the command has to finish after a signal.
 const END_MAX: Duration = Duration::from_secs(5);
 
 /// Runs the command for an event, and waits for its end. Returns whether it has succeeded; if not, that is reported, and the watch goes on.

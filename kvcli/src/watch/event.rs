@@ -1,4 +1,4 @@
-//! What a watch reports, one after the other: each is a line of the output, or a run of the user's command.
+//! The events that a watch reports: each is a line of the output, or a run of the user's command.
 
 use clerk::{Change, ChangeKind, Item};
 use raft::Index;
@@ -19,7 +19,7 @@ pub(super) struct Key<'a> {
 }
 
 impl<'a> Event<'a> {
-    /// The keys that exist follow. What was reported earlier is void.
+    /// The keys that exist follow. They replace everything that was reported earlier.
     pub(super) fn state(position: Index) -> Event<'a> {
         Event { name: "state", position, key: None }
     }

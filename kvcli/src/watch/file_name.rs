@@ -1,6 +1,6 @@
 //! Which keys can be names of files.
 
-/// Names that begin so are for files of this program.
+/// Names with this prefix are reserved for files of this program.
 const RESERVED: &[u8] = b".kvcli-watch";
 /// The longest name that Linux takes.
 const NAME_LEN_MAX: usize = 255;

@@ -1,7 +1,7 @@
-//! The list of the files that a directory of `--into` has from this program, in the file `.kvcli-watch` there.
+//! The list of the files that this program has created in the directory of `--into`. It is stored there as `.kvcli-watch`.
 //!
-//! It consists of texts that end with a zero byte: "kvcli watch --into 1", the prefix of the keys, and the path of each file. A file is listed before it
-//! is made, and stays so until it is removed. So after a crash, files that are not in the list are somebody else's.
+//! It consists of texts that end with a zero byte: "kvcli watch --into 1", the prefix of the keys, and the path of each file. A file is listed before it is
+//! created, and stays listed until it is removed. So after a crash, files that are not in the list do not belong to this program.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -15,7 +15,7 @@ use super::folder::{Folder, TEMPORARY};
 use super::list::List;
 use crate::escape::escape;
 
-/// Why a key is no file, if not because of its name.
+/// Reasons to skip a key that has a valid file name.
 const IS_FOLDER: &str = "other keys are below it, so it is a folder";
 const IN_THE_WAY: &str = "the directory has something else there";
 
@@ -24,11 +24,11 @@ pub(super) struct Mirror {
     folder: Folder,
     list: List,
     is_list_changed: bool,
-    /// The checksum of each file's content, to notice when somebody else has changed it.
+    /// The checksum of each file's content, to notice when another program has changed it.
     checksums: BTreeMap<Vec<u8>, u32>,
     /// While the state is read: the files that belong to its keys.
     found: BTreeSet<Vec<u8>>,
-    /// Keys that are no files, and why.
+    /// Skipped keys, and the reasons.
     skipped: BTreeMap<Vec<u8>, &'static str>,
     /// Those that were not reported yet.
     unreported: BTreeSet<Vec<u8>>,
@@ -102,7 +102,7 @@ impl Mirror {
                         None if self.list.files.contains(&path) => match self.folder.read(&path)? {
                             Some(old) if self.checksums.get(&path) == Some(&checksum(&old)) => old,
                             _ => {
-                                self.needs_state = true; // somebody has changed or removed the file
+                                self.needs_state = true; // another program has changed or removed the file
                                 continue;
                             }
                         },
@@ -121,7 +121,7 @@ impl Mirror {
         self.needs_state
     }
 
-    /// The keys, without the prefix, that are no files, and why. Each is returned once.
+    /// The skipped keys, without the prefix, and the reasons. Each is returned once.
     pub(super) fn newly_skipped(&mut self) -> Vec<(Vec<u8>, &'static str)> {
         let unreported = std::mem::take(&mut self.unreported).into_iter();
         unreported.filter_map(|path| self.skipped.get(&path).copied().map(|why| (path, why))).collect()
@@ -158,7 +158,7 @@ impl Mirror {
         if self.list.files.remove(path) {
             self.is_list_changed = true;
             let folders = self.folder.remove(path)?;
-            // A key with the name of such a folder can be a file now, but its value has passed.
+            // A key with the name of such a folder can be a file now, but its value was not kept.
             self.needs_state |= folders.iter().any(|folder| self.skipped.contains_key(folder));
         }
         Ok(())

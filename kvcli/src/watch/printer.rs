@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::json;
 use crate::output;
 
-/// A pipe that is writable takes so many bytes without blocking.
+/// A pipe that is writable takes this many bytes without blocking.
 const CHUNK_LEN: usize = 4096;
 /// A longer key does not widen the column.
 const KEY_WIDTH_MAX: usize = 48;

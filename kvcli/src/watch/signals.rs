@@ -1,4 +1,4 @@
-//! What ends a watch: SIGINT, SIGTERM, or nobody reads its output any more. Every wait of a watch ends then, so that it can say where to resume.
+//! The events that end a watch: SIGINT, SIGTERM, and a closed output pipe. Every wait of a watch ends then, so that it can say where to resume.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -54,7 +54,7 @@ impl Signals {
         Ok(())
     }
 
-    /// Waits until the end of a child, or for so long. Fails like `check`.
+    /// Waits until the end of a child, or until the limit. Fails like `check`.
     pub(super) fn wait_child(&self, limit: Option<Duration>) -> Result<(), Failure> {
         let limit = limit.map_or(PollTimeout::NONE, |limit| PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX));
         self.poll(&mut [PollFd::new(self.interrupts.as_fd(), PollFlags::POLLIN)], limit)

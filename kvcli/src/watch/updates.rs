@@ -13,7 +13,7 @@ use crate::settings::Settings;
 
 pub(super) struct Updates<'a> {
     watch: Watch<'a>,
-    /// This part of all keys is removed.
+    /// The length of the prefix that is removed from all keys.
     prefix_len: usize,
     settings: &'a Settings,
     signals: &'a Signals,
