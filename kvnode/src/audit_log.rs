@@ -1,8 +1,8 @@
 //! `--audit-log`: a JSON line for each record of `requests/audit.rs`.
 //!
-//! A thread writes the file, because the node must not wait for a slow or a full disk. Lines wait in memory until the disk takes them. When they are too many,
-//! the next ones are dropped, and a line says how many. A process that is killed may take the lines of its last milliseconds with it: so the file also says when
-//! the node starts and stops, and a start without a stop before it shows where lines may be missing.
+//! A thread writes the file, because the node must not wait for a slow or a full disk. Lines wait in memory until the disk takes them. If too many wait,
+//! further ones are dropped, and a line says how many. A process that is killed may lose the lines of its last milliseconds: so the file also says when the
+//! node starts and stops, and a start without a stop before it shows where lines may be missing.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -135,7 +135,7 @@ impl AuditLog {
         self.shared.changed.notify_one();
     }
 
-    /// Opens the file anew under the same path, after a rotation.
+    /// Reopens the file under the same path, after a rotation.
     pub(crate) fn reopen(&self) {
         self.shared.lock().reopen = true;
         self.shared.changed.notify_one();
@@ -214,7 +214,7 @@ impl Writer {
     }
 }
 
-/// A line that a killed process has left incomplete gets its end.
+/// Terminates a last line that a killed process has left incomplete.
 fn open(path: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
     if !file.metadata()?.is_file() {

@@ -19,7 +19,7 @@ const VALID: Duration = Duration::days(365);
 /// The clocks of other machines may be behind.
 const BEGINS_BEFORE: Duration = Duration::hours(1);
 
-/// Where clients find a node that has no other address.
+/// The hosts in the certificate of a node if none are given.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 pub(crate) fn certs(command: &CertsCommand) -> Result<(), Failure> {
@@ -95,7 +95,7 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
     let hosts = names.join(", ");
     let mut params = CertificateParams::new(names).or_exit(Exit::Usage, || format!("no certificate can name {hosts}"))?;
     params.distinguished_name.push(DnType::CommonName, name);
-    // By default it follows from the key, and browsers refuse two certificates of one number.
+    // By default the serial number is derived from the key, and browsers refuse two certificates with the same number.
     let number = getrandom::u64().map_err(|error| Exit::Io.with_message(format!("the system has no random bytes: {error}")))?;
     params.serial_number = Some(number.into());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -124,7 +124,7 @@ fn missing_key(dir: &Path) -> Failure {
     Exit::Config.with_message(format!("{} is missing; {next}", dir.join("ca.key").display()))
 }
 
-/// What the certificate of a CA says, apart from its time. The name differs for each key, so that an old and a new CA can be told apart.
+/// The content of a CA's certificate, except its validity period. The name differs for each key, so that an old and a new CA can be told apart.
 fn ca(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
     let id: String = params.key_identifier(key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
@@ -160,7 +160,7 @@ fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
     }
 }
 
-/// Replaces the file at once: a node may read it meanwhile.
+/// Replaces the file atomically: a node may read it meanwhile.
 fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let new = path.with_extension("new");
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new);

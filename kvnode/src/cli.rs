@@ -1,5 +1,5 @@
-//! The command line. Every flag has an environment variable, `KVNODE_` and its name; the flag wins. Those of `recover` and `restore` have none: nobody
-//! should run them by accident. The flags of `run` are also the keys of its configuration file, without a word about it here: see `config_file.rs`.
+//! The command line. Every flag has an environment variable, `KVNODE_` and its name; the flag wins. Those of `recover` and `restore` have none: these commands
+//! must not run by accident. The flags of `run` are also the keys of its configuration file: see `config_file.rs`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -222,7 +222,7 @@ pub(crate) struct Tuning {
     pub(crate) logging: LogArgs,
 }
 
-/// What goes to stderr.
+/// The options for logging.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LogArgs {
     /// What to log: error, warn, info, debug or trace. Parts of the program can have their own: info,kvnode::server=debug

@@ -50,7 +50,7 @@ pub struct TooOld {
 }
 
 impl TooOld {
-    /// An error if it is.
+    /// Fails if this program does not support the level of the cluster.
     pub(crate) fn check(level: &ClusterLevel, level_max: u16) -> Result<(), TooOld> {
         if level.level > level_max { Err(TooOld { level: level.clone(), level_max }) } else { Ok(()) }
     }

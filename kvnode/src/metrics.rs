@@ -1,4 +1,4 @@
-//! The metrics of a node, in the text format of Prometheus. They are gathered when somebody asks; a node that nobody asks only counts.
+//! The metrics of a node, in the text format of Prometheus. They are gathered for each scrape; between scrapes a node only updates counters.
 
 use std::fmt;
 use std::time::Duration;

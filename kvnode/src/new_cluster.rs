@@ -82,7 +82,7 @@ impl Survivor {
     }
 }
 
-/// The members of the new cluster. If its only one was announced, it is so with its new disk: no other disk can take its place. After a restore it
+/// The members of the new cluster. If its only member was announced, it stays announced with its new disk id: no other disk can take its place. After a restore it
 /// announces itself when it starts, as after `kvnode init`.
 fn only_member(old: &Members, new: &Identity) -> Members {
     let own = |member: &data::InitialMember| {

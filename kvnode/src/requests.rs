@@ -1,12 +1,13 @@
-//! Requests of clients: decides whether to accept each, and passes it to raft. How it is replicated is not known here.
+//! Requests of clients: decides whether to accept each, and passes it to the replica. These methods of `Node` connect the pending requests, the state and the
+//! replica.
 
 mod access; // what each client may do
-pub(crate) mod audit; // who has changed what
+pub(crate) mod audit; // audit records
 mod cached; // writes of keys that clients cache
 pub(crate) mod clients; // frames from clients
 pub(crate) mod identities; // the users of connections
 mod members; // requests for the cluster itself
-mod operators; // those that are pending
+mod operators; // pending membership changes and transfers
 pub(crate) mod parked; // writes during a transfer of leadership
 pub(crate) mod pending; // all pending requests
 mod ranges; // ranges of keys, found by a key in them
@@ -62,7 +63,7 @@ impl<D: Disk> Node<D> {
         self.requests.replies.extend(answer.map(|reply| (id, reply)));
     }
 
-    /// `since`: it has waited for the end of claims of caches.
+    /// `since`: when the write began to wait for claims of caches, if it has waited.
     fn write(&mut self, request: RequestId, command: &[u8], since: Option<Since>) -> Option<Reply> {
         let Ok(Command::Write { call, op }) = Command::decode(command) else {
             return Some(Reply::Rejected { reason: RejectedReason::Version });
@@ -140,7 +141,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The claim of a cache for whose end this write waits, by its token. The clients with such claims are told that they are unwanted.
+    /// The token of a cache claim that this write must wait for. Notifies the clients of all conflicting claims that these are unwanted.
     fn cache_against(&mut self, op: &Op<'_>) -> Option<Index> {
         let (locks, cached) = (&self.state.keyspace.locks, &mut self.requests.cached);
         let mut claims = locks.caches_against(op);
@@ -154,7 +155,7 @@ impl<D: Disk> Node<D> {
         claims.last().map(|(_, token)| *token)
     }
 
-    /// Whether writers wait for the end of claims of such keys. Who wants to cache them comes after the writers.
+    /// Whether writers wait for the end of claims of such keys. New claims wait until these writers are done.
     fn has_writers_waiting(&self, prefix: &[u8]) -> bool {
         let claims = self.state.keyspace.locks.caches_against(&Op::DeletePrefix { prefix });
         claims.iter().any(|(_, token)| self.requests.cached.is_unwanted(*token) && self.requests.cached.is_used(*token))
@@ -183,7 +184,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Lets clients ask again before they take this node for dead.
+    /// Answers writes that have waited for long, so that their clients retry instead of treating this node as dead.
     pub(crate) fn answer_late_writes(&mut self) {
         let late = self.requests.cached.take_late(self.replica.clock.now_us);
         self.requests.replies.extend(late.into_iter().map(|request| (request, Reply::Busy { reason: BusyReason::Unwanted })));
@@ -197,7 +198,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether the transfer is over: this node leads on, knows the next leader, or has waited for one as long as a transfer may take.
+    /// Whether the transfer is over: this node is still the leader, knows the next leader, or has waited for one as long as a transfer may take.
     pub(crate) fn can_release_parked(&self) -> bool {
         let raft = &self.replica.raft;
         self.requests.parked.len() > 0
@@ -255,7 +256,7 @@ impl<D: Disk> Node<D> {
             return Some(Reply::Busy { reason: BusyReason::Waiting });
         }
         let is_changed = match self.state.keyspace.history.after(since) {
-            // If it has looked at too many changes of other keys, the reply tells the client from where to go on.
+            // If it has looked at too many changes of other keys, the reply tells the client where to continue.
             Ok(mut changes) => changes.by_ref().take(HISTORY_STEPS_MAX).any(|change| range.concerns(&change)) || changes.next().is_some(),
             Err(Gone(oldest)) => return Some(Reply::PositionGone { oldest }),
         };
@@ -268,7 +269,7 @@ impl<D: Disk> Node<D> {
         !self.requests.watches.is_full() && self.requests.reads.bytes() < 2 * limits::WAITING_BYTES_MAX
     }
 
-    /// Answers when the claim holds its lock, has ended, or has waited for long enough. That of a cache holds from the beginning: its client waits until it is
+    /// Answers when the claim holds its lock, has ended, or has waited for long enough. The claim of a cache holds from the beginning: its client waits until it is
     /// unwanted, which only the leader knows, and then, `unused`, until it has ended.
     fn wait_lock(&mut self, request: RequestId, claim: ClaimId, wait_ms: u32, unused: bool) -> Option<Reply> {
         if claim.0.len() > KEY_LEN_MAX {

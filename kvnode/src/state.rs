@@ -9,7 +9,7 @@ pub(crate) mod key; // a key that is quick to compare
 pub(crate) mod keyspace; // keys, and what writes do to them
 mod leaf; // adjacent keys and values in one piece of memory
 pub(crate) mod leases; // leases, and which keys belong to them
-pub(crate) mod locks; // named locks, and who waits for them
+pub(crate) mod locks; // named locks and their queues
 mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
@@ -39,7 +39,7 @@ pub struct State {
     pub(crate) level: ClusterLevel,
     /// The last applied entry, and its cluster time.
     pub(crate) position: SnapshotMeta,
-    /// The next entry is applied in part: it has deleted so many keys.
+    /// The next entry is applied in part: it has deleted this many keys.
     deleted: Option<u64>,
     /// Keys of a replaced state, to be freed.
     retired: Option<Keyspace>,
@@ -60,7 +60,8 @@ impl Default for State {
     }
 }
 
-/// An applied entry and its effect. Everything that reacts to changes of the state uses these, in log order.
+/// An applied entry and its effect. Replies, the audit log and the apply trace use these, in log order. Watches read the keyspace's `history` instead, and
+/// waiting claims use `Locks::take_changed`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Applied {
     pub entry: EntryId,
@@ -96,11 +97,11 @@ pub enum WriteResult {
 }
 
 impl State {
-    /// The state of a new cluster with the keys of a backup. Nobody is a member or a user yet, and nobody has a session, a lease or a lock.
+    /// The state of a new cluster with the keys of a backup. It has no members, users, sessions, leases or locks yet.
     ///
     /// `saved` is the position of the backup, `position` that of the new state.
     pub(crate) fn restored(keyspace: Keyspace, saved: Index, position: Index) -> State {
-        // An entry raises a version by one at most. So no key, also no deleted one, had a higher version than its position.
+        // An entry raises a version by one at most. So no key, even a deleted one, had a higher version than its position.
         let deleted_version_max = saved.0;
         State {
             keyspace: keyspace.with_deleted_version_max(deleted_version_max),
@@ -228,7 +229,7 @@ impl State {
         (self.last_applied(), self.content_digest())
     }
 
-    /// Covers everything that decides what a write does, and who may do what.
+    /// Covers everything that decides what a write does, and the users.
     pub(crate) fn content_digest(&self) -> u64 {
         let digest = self.keyspace.digest().wrapping_add(hash::mix(self.sessions.digest())).wrapping_add(self.users.digest());
         // All nodes are at the same level after the same entry, so another level may have another digest.
@@ -249,7 +250,7 @@ impl State {
         self.keyspace.claims(b"", self.time_ms()).collect()
     }
 
-    /// What all members may use.
+    /// The level of the cluster.
     pub fn level(&self) -> &ClusterLevel {
         &self.level
     }

@@ -43,7 +43,7 @@ mod hex; // hexadecimal digits in tests
 pub mod image; // the content of a snapshot
 mod key; // the limits of keys, and ranges of them
 mod kind; // kinds of frames
-pub mod lease; // leases: keys that are deleted unless somebody renews them
+pub mod lease; // leases: keys that are deleted unless the lease is renewed
 mod level; // the level of a cluster
 pub mod limits; // limits of all input, with their reasons
 pub mod lock; // named locks

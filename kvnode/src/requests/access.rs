@@ -1,4 +1,4 @@
-//! What each client may do. A write is checked when it is proposed, a read when it is answered, with the roles as of then. Applying an entry checks nothing:
+//! Access control. A write is checked when it is proposed, a read when it is answered, with the roles at that time. Applying an entry checks nothing:
 //! its writer may have lost a role since.
 
 use data::Disk;
@@ -16,15 +16,15 @@ use crate::state::users::FIRST_ADMIN;
 /// Longer keys are cut in messages.
 const KEY_SHOWN_MAX: usize = 100;
 
-/// The level of the cluster from which on there can be users.
+/// The lowest level of the cluster that supports users.
 const ADMIN_LEVEL: u16 = 2;
 
-/// A client that is no user.
+/// Stands in for a client that is not a user: it has no roles.
 static NOBODY: User = User { name: String::new(), token: None, grants: Vec::new() };
 
-/// What a user lacks.
+/// The permission that a user lacks.
 enum Missing {
-    /// A role, for the keys that begin like this.
+    /// A role, for the keys with this prefix.
     Role(Role, Vec<u8>),
     /// The role to write something that belongs to this lease. The user may not know its name.
     Lease(LeaseId),
@@ -42,7 +42,7 @@ fn need_range(user: &User, range: &Range) -> Check {
 }
 
 impl<D: Disk> Node<D> {
-    /// A client has connected, or sends the next request over HTTP. `Err`: nobody has its token.
+    /// A client has connected, or sends the next request over HTTP. `Err`: no user has its token.
     pub fn identify(&mut self, client: ClientId, credentials: Credentials) -> Result<(), Refused> {
         let Credentials { certificate, token, from } = credentials;
         let name = match &token {
@@ -71,26 +71,26 @@ impl<D: Disk> Node<D> {
         if self.requests.audit.is_kept { self.requests.identities.author(client) } else { None }
     }
 
-    /// The change is in the log. `operation`: if its entry does not tell.
+    /// The change is in the log. `operation` describes it if its entry does not.
     pub(super) fn audit_appended(&mut self, author: Option<Author>, entry: EntryId, operation: Option<Operation>) {
         if let Some(author) = author {
             self.requests.audit.appended(entry, author, operation);
         }
     }
 
-    /// A repeated call gets the answer of the first time, which may have been given by a node that has failed since.
+    /// A repeated call gets its original answer, which may have been given by a node that has failed since.
     pub(super) fn audit_answered(&mut self, client: ClientId, op: &Op<'_>, written: &Written) {
         if let Some(author) = self.author(client) {
             self.requests.audit.answered(&author, op, written);
         }
     }
 
-    /// Whether anybody can have a token, so that clients without a certificate may connect.
+    /// Whether tokens can exist, so that clients without a certificate may connect.
     pub fn takes_tokens(&self) -> bool {
         self.is_restricted()
     }
 
-    /// Whether some clients may not do everything.
+    /// Whether access is restricted.
     fn is_restricted(&self) -> bool {
         self.state.users.are_enforced() || self.replica.config.first_admin.is_some()
     }
@@ -216,7 +216,7 @@ impl<D: Disk> Node<D> {
         self.deny(client, check)
     }
 
-    /// Users are recorded. What others try is not: anybody who can connect could fill the disk with it.
+    /// Denied requests are recorded only for users: otherwise any client that can connect could fill the disk.
     fn denied_author(&self, client: ClientId, reply: &Reply) -> Option<Author> {
         let is_denied = matches!(reply, Reply::Refused { denied: true, .. });
         self.author(client).filter(|author| is_denied && author.user.is_some())
@@ -256,7 +256,7 @@ impl<D: Disk> Node<D> {
         if let NewLease::Existing { lease } = lease { self.check_lease(user, lease) } else { Ok(()) }
     }
 
-    /// Who uses a lease can end it, and so delete all that belongs to it.
+    /// A client that uses a lease can end it, and so delete all its keys and locks.
     fn check_lease(&self, user: &User, lease: LeaseId) -> Check {
         let prefixes: Vec<&[u8]> = user.grants.iter().filter(|grant| Role::Write <= grant.role).map(|grant| &grant.prefix[..]).collect();
         self.state.keyspace.outside_of(lease, &prefixes).map_or(Ok(()), |_| Err(Missing::Lease(lease)))
@@ -267,7 +267,7 @@ impl<D: Disk> Node<D> {
         self.replica.config.first_admin.filter(|_| !self.state.users.are_enforced())
     }
 
-    /// Logs the admin whom `kvnode init --admin-token-file` has named, as soon as the level allows it.
+    /// Logs the admin that `kvnode init --admin-token-file` has named, as soon as the level allows it.
     pub(crate) fn add_first_admin(&mut self) {
         let Some(token) = self.awaited_admin() else { return };
         let raft = &self.replica.raft;

@@ -1,5 +1,4 @@
-//! Who has changed what: a record of each change that a client has asked for, once it is known what has become of it. What nodes change by themselves is
-//! in their log.
+//! Audit records: one for each change that a client has requested, once its outcome is known. Changes that nodes make by themselves are in their log.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +21,7 @@ pub struct Author {
 pub struct Operation {
     /// Such as `put` or `member add`.
     pub name: &'static str,
-    /// The key, the beginning of keys, or the name of a lock.
+    /// The key, the prefix, or the name of a lock.
     pub key: Option<Vec<u8>>,
     /// The member, the user with its role, the lease or the level.
     pub what: Option<String>,
@@ -39,15 +38,15 @@ pub struct AuditRecord {
 
 #[derive(Default)]
 pub(crate) struct Audit {
-    /// Whether anybody wants the records.
+    /// Whether there is an audit log.
     pub(crate) is_kept: bool,
-    /// Entries that this node has appended. It also learns what becomes of them after it has lost its leadership.
+    /// Entries that this node has appended. It learns their outcome even after it has lost its leadership.
     appended: BTreeMap<Index, (Term, Author, Option<Operation>)>,
     records: Vec<AuditRecord>,
 }
 
 impl Audit {
-    /// `operation`: if the entry does not tell.
+    /// `operation` describes the change if the entry does not.
     pub(crate) fn appended(&mut self, entry: EntryId, author: Author, operation: Option<Operation>) {
         self.appended.insert(entry.index, (entry.term, author, operation));
     }
@@ -90,7 +89,7 @@ impl Audit {
         self.records.push(AuditRecord { author, operation, position: None, outcome: "denied" });
     }
 
-    /// A snapshot has replaced the state up to this position, so nobody can tell what has become of these entries.
+    /// A snapshot has replaced the state up to this position, so the outcome of these entries is unknown.
     pub(crate) fn state_replaced(&mut self, applied: Index) {
         let later = self.appended.split_off(&applied.next());
         for (index, (_, author, operation)) in std::mem::replace(&mut self.appended, later) {

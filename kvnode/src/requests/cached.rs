@@ -1,7 +1,7 @@
 //! Writes of keys that clients have claimed for their caches. Each such client is told that its claim is unwanted, and stops reading from memory; then the leader ends
 //! the claim, and the write follows. Otherwise the claim ends with its lease.
 //!
-//! What is here only makes that fast: a write has no effect before the claims have ended, whatever a leader believes.
+//! This module is only an optimisation: `State::apply` ignores a write until the claims have ended, whatever a leader believes.
 
 use std::collections::BTreeMap;
 
@@ -42,9 +42,9 @@ enum ClaimUse {
     /// Its client may still read from memory.
     #[default]
     Used,
-    /// Its client reads no more.
+    /// Its client has stopped reading from memory.
     Unused,
-    /// Its end is in the log, so what follows there need not wait.
+    /// Its end is in the log, so later entries need not wait.
     Ending,
 }
 
@@ -92,7 +92,7 @@ impl CachedWrites {
         std::mem::take(&mut self.refused).into_iter().map(|write| (Since { number: 0, at_us: now_us }, write)).collect()
     }
 
-    /// Writes that have waited for so long that their clients would take this node for dead. The claims stay unwanted.
+    /// Writes that have waited for so long that their clients would treat this node as dead. The claims stay unwanted.
     pub(crate) fn take_late(&mut self, now_us: u64) -> Vec<RequestId> {
         if self.count == 0 {
             return Vec::new();
@@ -102,7 +102,7 @@ impl CachedWrites {
         self.taken(late).into_iter().map(|(_, (request, _))| request).collect()
     }
 
-    /// The client of the claim reads no more. Returns the writes that have waited for it.
+    /// The client of the claim has stopped reading from memory. Returns the writes that have waited for it.
     pub(crate) fn unused(&mut self, token: Index) -> Vec<(Since, Write)> {
         let claim = self.claims.entry(token).or_default();
         if claim.state == ClaimUse::Used {
@@ -129,7 +129,7 @@ impl CachedWrites {
         writes
     }
 
-    /// The client has disconnected. Its writes are not in the log, and need not come into it.
+    /// The client has disconnected. Its writes are not in the log, and are dropped.
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         if self.count > 0 {
             let is_of = |(_, (request, _)): &(Since, Write)| request.client == client;
@@ -145,7 +145,7 @@ impl CachedWrites {
         waiting.chain(refused).map(|(request, _)| request)
     }
 
-    /// Whether no further write may wait. Others than those of cached keys need not notice.
+    /// Whether the limit of waiting writes is reached. Writes of other keys are not affected.
     pub(crate) fn is_full(&self) -> bool {
         self.count >= CACHED_WRITES_MAX || self.bytes >= CACHED_BYTES_MAX
     }

@@ -8,7 +8,7 @@ use wire::TokenHash;
 use crate::requests::audit::Author;
 use crate::requests::request_id::ClientId;
 
-/// How a client identifies itself. A token goes before a certificate.
+/// How a client identifies itself. A token takes precedence over a certificate.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Credentials {
     /// The common name of its certificate.
@@ -19,7 +19,7 @@ pub struct Credentials {
 }
 
 pub(crate) struct Identity {
-    /// `None`: the client has no certificate, or its token was of no user yet.
+    /// `None`: the client has no certificate, or its token has not matched a user yet.
     pub(crate) name: Option<String>,
     pub(crate) token: Option<TokenHash>,
     pub(crate) from: Option<SocketAddr>,

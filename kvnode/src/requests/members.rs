@@ -206,7 +206,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Answers those who wait for another leader, once there is one or the transfer was abandoned.
+    /// Answers pending transfer requests, once there is a new leader or the transfer was abandoned.
     pub(crate) fn answer_transfers(&mut self) {
         let raft = &self.replica.raft;
         if self.requests.operators.transfers.is_empty() || raft.transferring_to().is_some() {

@@ -18,7 +18,7 @@ impl ParkedWrites {
         std::mem::take(self).writes
     }
 
-    /// The client has disconnected, so its writes may as well not happen. Nobody could say any more who has made them.
+    /// The client has disconnected, so its parked writes are dropped: their user is no longer known.
     pub(super) fn client_gone(&mut self, client: ClientId) {
         self.writes.retain(|(request, _)| request.client != client);
         self.bytes = self.writes.iter().map(|(_, command)| command.len()).sum();

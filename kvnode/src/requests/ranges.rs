@@ -1,5 +1,6 @@
 //! Ranges of keys, and a fast way to find those that contain a key: a search tree by the start of the range, in which every node also knows the
-//! furthest end below it. Priorities that look random keep it balanced (a treap): they follow from the ids, which no client may know beforehand. Ranges may overlap in any way; each needs one node.
+//! furthest end below it. Priorities that look random keep it balanced (a treap): they are derived from the ids, which clients must not be able to predict.
+//! Ranges may overlap in any way; each needs one node.
 
 use std::sync::Arc;
 

@@ -33,9 +33,9 @@ pub(crate) enum ReadQuery {
     Changes(Range, Index),
     /// Leases with a higher id.
     Leases(u64),
-    /// What has become of a claim of a lock.
+    /// The state of a claim of a lock.
     Claim(ClaimId),
-    /// Claims of locks behind this one.
+    /// The claims of locks after this one.
     Claims(ClaimId),
     Users,
 }

@@ -18,16 +18,16 @@ use crate::state::locks::ClaimId;
 pub(crate) struct Watches {
     waiting: BTreeMap<u64, Watch>,
     last_id: u64,
-    /// The ranges of those whose keys have not changed.
+    /// The ranges of the watches that wait for a change of keys.
     unchanged: Ranges,
-    /// Those of claims that have not changed.
+    /// The watches that wait for a change of a claim.
     claims: BTreeSet<(ClaimId, u64)>,
     /// When to answer each.
     timers: BTreeSet<(u64, u64)>,
     by_client: BTreeSet<(ClientId, u64)>,
     /// Memory of the ranges.
     bytes: usize,
-    /// The changes up to here have found their watches.
+    /// The changes up to here were matched against the watches.
     seen: Index,
     replies: ReplyCount,
 }
@@ -144,14 +144,14 @@ impl Watches {
         }
     }
 
-    /// This node no longer leads. Those who wait for news of their cache ask the next leader; the others may ask again.
+    /// This node no longer leads. Clients that watch the claim of their cache ask the next leader; the others may ask again.
     pub(crate) fn leadership_lost(&mut self) {
         for (_, id) in std::mem::take(&mut self.claims) {
             self.changed(id, Index(0));
         }
     }
 
-    /// What it watches has changed for the first time, after the position `unchanged`.
+    /// The watched keys or claim have changed for the first time, after the position `unchanged`.
     fn changed(&mut self, id: u64, unchanged: Index) {
         let Some(watch) = self.waiting.get_mut(&id) else { return };
         watch.is_changed = true;

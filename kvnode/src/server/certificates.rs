@@ -1,4 +1,4 @@
-//! TLS of the event loop: this node's certificate, and what those of others must say.
+//! TLS of the event loop: this node's certificate, and the checks of other certificates.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -27,7 +27,7 @@ pub(crate) struct Certificates {
     /// When the files were last read, and which ones.
     read: Instant,
     versions: Versions,
-    /// Others may also do without TLS: `--insecure`.
+    /// TLS is optional: `--insecure`.
     pub(super) or_plain: bool,
 }
 
@@ -39,13 +39,13 @@ fn versions(files: &Files) -> Versions {
 }
 
 impl Certificates {
-    /// Those that the command line names. `None`: no TLS. `or_plain`: others may do without TLS.
+    /// Loads the files that the command line names. `None`: no TLS. `or_plain`: TLS is optional.
     pub(crate) fn given(args: &TlsArgs, name: &str, or_plain: bool) -> Result<Option<Certificates>, Failure> {
         let files = args.files().map_err(|error| Exit::Usage.with_message(error))?;
         files.map(|files| Certificates::load(files, name, or_plain)).transpose().map_err(|error| Exit::Config.with_message(error))
     }
 
-    /// Logs if others will refuse the certificate, or soon.
+    /// Logs a warning if others will refuse the certificate, now or soon.
     pub(crate) fn load(files: Files, name: &str, or_plain: bool) -> Result<Certificates, FileError> {
         let versions = versions(&files);
         let (node, warnings) = tls::Node::load(&files, name)?;
@@ -70,7 +70,7 @@ impl Certificates {
 }
 
 impl Server {
-    /// Clients may show a token instead of a certificate, if there can be one. Over HTTP everybody may ask how the node is.
+    /// The handshake needs no client certificate if tokens can exist. Over HTTP it never needs one, because health checks are open to all.
     pub(super) fn accepted(&self, socket: TcpStream, listener: Token) -> io::Result<Socket<TcpStream>> {
         let Some(certificates) = &self.certificates else { return Ok(Socket::Plain(socket)) };
         certificates.accept(socket, listener == HTTP_LISTENER || listener == CLIENT_LISTENER && self.node.takes_tokens())

@@ -1,4 +1,4 @@
-//! How clients show who they are: by a certificate, or by a token, which is accepted only where nobody can read it on its way. Who guesses tokens is stopped.
+//! Client authentication, by certificate or by token. A token is accepted only with TLS or from this machine. An address that sends many wrong tokens is blocked.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -11,7 +11,8 @@ use super::error_limits::ErrorLimits;
 use crate::requests::identities::Credentials;
 
 impl ErrorLimits {
-    /// Passes the credentials of a client to `identify`. `takes_tokens`: there are users. Otherwise any token would do, so with TLS it counts for nothing. The refusal names the source, so that each source is logged.
+    /// Passes the credentials of a client to `identify`. `takes_tokens`: there are users. Otherwise any token would do, so with TLS a token is not enough. The
+    /// refusal names the source, so that each source is logged.
     pub(super) fn check<T>(
         &mut self,
         (socket, remote): (&Socket<TcpStream>, SocketAddr),

@@ -1,4 +1,4 @@
-//! Errors of those whom this node does not know yet, counted by address. An address with too many is blocked for a while.
+//! Errors of unauthenticated connections, counted by address. An address with too many is blocked for a while.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ impl Default for ErrorLimits {
 
 /// Errors of one kind.
 pub(crate) struct AddressErrors {
-    /// An address with so many errors is blocked until `period` is over, since the first of them.
+    /// An address with this many errors is blocked until `period` has passed since the first of them.
     max: u32,
     period: Duration,
     sources: BTreeMap<IpAddr, (Instant, u32)>,
@@ -46,7 +46,7 @@ impl AddressErrors {
             sources.retain(|_, (since, _)| now.duration_since(*since) < *period);
         }
         if sources.len() >= SOURCES_MAX {
-            sources.clear(); // so many addresses are no single attacker
+            sources.clear(); // this many addresses are not a single attacker
         }
         let (since, count) = sources.entry(source).or_insert((now, 0));
         if now.duration_since(*since) >= *period {

@@ -1,12 +1,12 @@
-//! HTTP: another notation for requests and replies. An HTTP connection is a client like any other, with the same limits, but it has one request at a time,
-//! because responses have no numbers.
+//! HTTP: translates requests and responses to and from the native protocol. An HTTP connection is a client like any other, with the same limits, but it has one
+//! request at a time, because responses have no request ids.
 
 pub(crate) mod exchange; // one request and its response
 mod head; // request line and header fields
 mod keys; // requests for keys
 mod lines; // keys and changes as JSON
 mod page; // the status page
-mod refusal; // replies that are no results
+mod refusal; // error responses
 pub(crate) mod response; // writing responses
 mod scrape; // `/metrics`
 #[cfg(test)]
@@ -84,7 +84,7 @@ impl Server {
                 }
             }
         }
-        // A client that has not shown who it is gets one response, and its handshake counts as a failed greeting.
+        // An unauthenticated client gets one response, and its handshake counts as a failed greeting.
         if task.is_some() && connection.greeting_slot.is_some() && stream.socket.is_encrypted() && stream.socket.common_name().is_none() {
             exchange.closes = true;
             error_limits.greetings[ListenerKind::Client as usize].add(remote.ip(), now);
@@ -127,7 +127,7 @@ impl Server {
         }
     }
 
-    /// Whether its client knows where it is: with a certificate it does.
+    /// Checks the `Host` header against DNS rebinding. TLS makes the check unnecessary.
     fn is_for_this_node(&mut self, key: ConnectionKey, ask: &Ask) -> bool {
         let is_secured = self.network.get_mut(key).is_some_and(|connection| connection.stream.socket.is_encrypted());
         let host = self.network.exchange(key).map(|(exchange, _)| std::mem::take(&mut exchange.host)).unwrap_or_default();

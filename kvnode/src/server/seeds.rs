@@ -96,7 +96,7 @@ fn greet_until_answered(address: &Address, hello: &Hello, tls: Option<&tls::Clie
     }
 }
 
-/// What the address is, if it cannot be one of another member.
+/// Why the address cannot belong to another member, if the refusal shows that.
 fn wrong_address(refused: &Refused) -> Option<&'static str> {
     match refused.reason {
         RefusedReason::WrongCluster => Some("this address belongs to another cluster"),

@@ -80,7 +80,7 @@ impl History {
         }
     }
 
-    /// An entry may delete a million keys. So that these do not push out all others, only the beginning that they have in common is kept.
+    /// An entry may delete a million keys. So that these do not push out all others, only their common prefix is kept.
     fn summarize(&mut self, position: Index, key: &[u8]) {
         let mut common = key.to_vec();
         while let Some(other) = self.pop_at(position) {
@@ -146,7 +146,7 @@ impl History {
         Ok(self.older.range(first..).chain([&self.newest]).flat_map(move |chunk| chunk.after(since)))
     }
 
-    /// At least the length of all changes after `since`.
+    /// An upper bound of the length of all changes after `since`.
     pub(crate) fn len_after(&self, since: Index) -> usize {
         let is_in_newest = self.newest.changes.first().is_none_or(|first| first.position <= since);
         if is_in_newest { self.newest.after(since).map(ChangeRef::len).sum() } else { usize::MAX }

@@ -1,5 +1,5 @@
 //! Leases, and which keys belong to them. They are part of the replicated state: a lease ends with the first entry whose cluster time has reached its
-//! end, on every node alike. So an election delays the end of a lease, but never advances it, and never begins its time again.
+//! end, the same entry on every node. So an election delays the end of a lease, but never advances it, and never restarts its TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ pub(crate) struct Leases {
 #[derive(Clone)]
 struct Lease {
     ttl_ms: u64,
-    /// The last millisecond of cluster time that it is sure to have: it may have been granted late in the first one.
+    /// The last millisecond of cluster time in which it is alive. It may have been granted late in the first one, so that one does not count.
     end_ms: u64,
     /// The log index at which it was granted or last renewed.
     renewed: Index,
@@ -41,7 +41,7 @@ struct Lease {
     key_count: u64,
 }
 
-/// What has to be deleted next because a lease has ended.
+/// The next thing to delete for an expired lease.
 pub(crate) enum Ended {
     Key(Box<[u8]>),
     Lease(LeaseId),
@@ -112,7 +112,7 @@ impl Leases {
         true
     }
 
-    /// The next key or lease to delete at this time. Keys go before their lease.
+    /// The next key or lease to delete at this time. Keys are deleted before their lease.
     pub(crate) fn next_ended(&self, time_ms: u64) -> Option<Ended> {
         let (_, id) = self.by_end.first().filter(|(end_ms, _)| *end_ms < time_ms)?;
         let first_key = self.keys.range((*id, Box::default())..).next().filter(|(of, _)| of == id);

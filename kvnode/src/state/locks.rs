@@ -1,5 +1,5 @@
-//! Named locks, a part of the replicated state. A lock is the queue of its claims, in the order of the log. The first one holds it; if that is shared, so
-//! do the shared ones behind it, up to the first that is not. So no claim is overtaken, and a later holder has a higher token.
+//! Named locks, a part of the replicated state. A lock is the queue of its claims, in the order of the log. The first one holds it; if that is shared, so do
+//! the shared claims after it, up to the first exclusive one. So no claim is overtaken, and a later holder has a higher token.
 //!
 //! The claims of caches are here, too. They never wait: a claim of keys that others have claimed has no effect.
 
@@ -24,7 +24,7 @@ pub(crate) type ClaimId = (Box<[u8]>, Index);
 #[derive(Default)]
 pub(crate) struct Locks {
     claims: BTreeMap<ClaimId, Claim>,
-    /// Those of locks that are not shared.
+    /// The exclusive claims of locks.
     exclusive: BTreeSet<ClaimId>,
     /// The claims of each lease.
     by_lease: BTreeSet<(LeaseId, ClaimId)>,
@@ -42,7 +42,7 @@ struct Claim {
     token: Index,
     lease: LeaseId,
     shared: bool,
-    /// It is that of a cache, for the keys that begin with the name.
+    /// It is the claim of a cache, for the keys that begin with the name.
     cache: bool,
 }
 
@@ -100,7 +100,7 @@ impl Locks {
     }
 
     /// The claims of caches that a write must not ignore: those of the keys that it writes, except the ones that it checks. A cache, in turn, conflicts with
-    /// others if one of them is exclusive; and nobody revokes the lease of one that is used.
+    /// others if one of them is exclusive; and revoking the lease of a cache conflicts with its claim.
     pub(crate) fn caches_against(&self, op: &Op<'_>) -> Vec<ClaimId> {
         if self.prefix_lens.is_empty() {
             return Vec::new();
@@ -170,7 +170,7 @@ impl Locks {
             return Some(claim.lease);
         }
         self.exclusive.remove(id);
-        // Nothing has changed for the shared claims behind a shared one.
+        // Nothing has changed for the shared claims after a shared one.
         let waited = |other: &Claim| !(claim.shared && other.shared);
         let behind = self.claims.range((Excluded(id.clone()), Included((id.0.clone(), Index(u64::MAX))))).filter(|(_, other)| !other.cache);
         let held = behind.take_while(|(id, other)| waited(other) && self.state(id) == ClaimState::Held);
@@ -218,7 +218,7 @@ impl Locks {
 
     // Snapshots.
 
-    /// Adds a claim from a snapshot. Returns false if it is not behind the last one.
+    /// Adds a claim from a snapshot. Returns false if it does not sort after the last one.
     pub(crate) fn restore(&mut self, image: &ClaimImage<'_>) -> bool {
         let id: ClaimId = (image.name.into(), image.token);
         let is_next = self.claims.last_key_value().is_none_or(|(last, _)| *last < id);

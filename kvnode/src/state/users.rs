@@ -11,7 +11,7 @@ use crate::state::hash::mix;
 /// The user that `kvnode init --admin-token-file` makes.
 pub(crate) const FIRST_ADMIN: &str = "admin";
 
-/// Users change rarely and are few, so everything about them is computed anew after each change.
+/// Users change rarely and are few, so everything about them is recomputed after each change.
 #[derive(Default)]
 pub(crate) struct Users {
     table: BTreeMap<String, User>,
@@ -22,7 +22,7 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    /// Whether roles count: as long as nobody is an admin of all keys, nobody could give any.
+    /// Whether roles are enforced: only once there is an admin of all keys, who can grant them.
     pub(crate) fn are_enforced(&self) -> bool {
         self.admin_count > 0
     }
@@ -35,7 +35,7 @@ impl Users {
         self.table.get(name)
     }
 
-    /// Compares the token with those of all users, so that the time does not tell whose it resembles.
+    /// Compares the token with those of all users, so that timing does not reveal which one it resembles.
     pub(crate) fn with_token(&self, token: &TokenHash) -> Option<&User> {
         let is_owner = |user: &User| user.token.is_some_and(|own| own.matches(token));
         self.table.values().fold(None, |found, user| if is_owner(user) { Some(user) } else { found })
@@ -96,7 +96,7 @@ impl Users {
         }
     }
 
-    /// Adds a user from a snapshot. Returns false if it is not behind the last one.
+    /// Adds a user from a snapshot. Returns false if it does not sort after the last one.
     pub(crate) fn restore(&mut self, user: User) -> bool {
         let is_next = self.table.last_key_value().is_none_or(|(last, _)| *last < user.name);
         if is_next {
@@ -105,7 +105,7 @@ impl Users {
         is_next
     }
 
-    /// Everything that follows from the table. Returns the encoded length of all users.
+    /// Recomputes the fields that are derived from the table. Returns the encoded length of all users.
     pub(crate) fn update(&mut self) -> usize {
         let mut encoded = Vec::new();
         self.table.values().for_each(|user| user.encode(&mut encoded));

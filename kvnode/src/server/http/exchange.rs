@@ -20,7 +20,7 @@ pub(crate) struct Exchange {
     pub(crate) ask: Ask,
     /// Path and query. Empty: the first request is not whole yet.
     pub(crate) target: String,
-    /// Where the client believes to be connected to.
+    /// The `Host` header.
     pub(crate) host: String,
     /// The token of the request, until it is checked.
     pub(crate) token: Option<AccessToken>,
@@ -36,7 +36,7 @@ pub(crate) struct Exchange {
     pub(crate) goes_on: bool,
 }
 
-/// What the node is asked.
+/// The request to the node.
 #[derive(Debug)]
 pub(crate) enum Ask {
     /// Whether it could answer a linearizable read.
@@ -52,7 +52,7 @@ pub(crate) enum Ask {
         /// The version after a transaction, whose reply does not say it. 0: there is none.
         next_version: u64,
     },
-    /// Which version there is: the condition of a write did not hold.
+    /// The current version of a key, after the condition of a write did not hold.
     Version {
         key: Vec<u8>,
     },
@@ -173,7 +173,7 @@ impl Exchange {
         }
     }
 
-    /// Each change is an event. The id of an event is the position from which the client can go on, so the changes of a transaction have one together.
+    /// Each change is an event. The id of an event is the position from which the client can resume, so the changes of a transaction share one id.
     fn changes(&mut self, reached: Index, changes: &[Change], out: &mut Vec<u8>) {
         self.begin("text/event-stream\r\nCache-Control: no-cache", reached, out);
         response::part(out, |out| {

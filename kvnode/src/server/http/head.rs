@@ -15,11 +15,11 @@ pub(crate) struct Head<'a> {
     pub(crate) if_match: Option<&'a str>,
     pub(crate) if_none_match: Option<&'a str>,
     pub(crate) last_event_id: Option<&'a str>,
-    /// Where the client believes to be connected to.
+    /// The `Host` header.
     pub(crate) host: Option<&'a str>,
-    /// The address of the web page whose script it is from.
+    /// The `Origin` header: the web page whose script has sent the request.
     pub(crate) origin: Option<&'a str>,
-    /// The token in `Authorization: Bearer TOKEN`. Empty: it is written in another way.
+    /// The token in `Authorization: Bearer TOKEN`. Empty: the header has another form.
     pub(crate) token: Option<&'a str>,
     pub(crate) is_http_1_0: bool,
     /// Length of the head itself.
@@ -74,7 +74,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
     }))
 }
 
-/// The value of a field that must be there only once. Otherwise it is empty, which is no valid value for any of them.
+/// The value of a field that must be there only once. Otherwise it is empty, which is not a valid value for any of them.
 fn field<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a str> {
     let mut values = fields(headers, name);
     let value = str::from_utf8(values.next()?).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What requests for keys ask of the node.
+//! Translates HTTP requests for keys to requests to the node.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +10,7 @@ use super::exchange::{Ask, Keys};
 use super::head::Head;
 use super::response::Response;
 
-/// What the node is asked, or the response without asking it.
+/// The request to the node, or an immediate response.
 pub(super) fn ask(head: &Head<'_>, body: &[u8], call: CallId) -> Result<Ask, Response<'static>> {
     let one_key = match head.path {
         "/kv" | "/kv/" | "/watch" => None,
@@ -19,7 +19,7 @@ pub(super) fn ask(head: &Head<'_>, body: &[u8], call: CallId) -> Result<Ask, Res
         ),
     };
     match one_key {
-        // Otherwise every page could use the browser of somebody who can connect to this node.
+        // Otherwise every page could use any browser that can connect to this node.
         _ if head.origin.is_some() => Err(Response::text("403 Forbidden", "scripts of web pages are refused")),
         Some(key) => of_key(head, percent_decode_str(key).collect(), body, call),
         None if head.method != "GET" => Err(Response::not_allowed("GET")),
@@ -30,8 +30,8 @@ pub(super) fn ask(head: &Head<'_>, body: &[u8], call: CallId) -> Result<Ask, Res
     }
 }
 
-/// Whether this node can have this name: an address, `localhost`, or one that a member advertises. Otherwise a web page could let its own name lead here, and
-/// read all keys through the browser of somebody who can connect.
+/// Whether this node can have this name: an address, `localhost`, or one that a member advertises. Otherwise a web page could point its own name at this node
+/// (DNS rebinding), and read all keys through any browser that can connect.
 pub(super) fn is_known<'a>(host: &str, mut advertised: impl Iterator<Item = &'a String>) -> bool {
     let name = |address: &str| address.rsplit_once(':').map_or(address, |(name, _)| name).to_ascii_lowercase();
     let host = name(host);
@@ -95,7 +95,7 @@ fn write(method: &str, key: Vec<u8>, expected: Option<Expect<'_>>, value: &[u8],
     Ask::Write { command, key, next_version }
 }
 
-/// What the key must be for a write.
+/// The condition of a write.
 fn expected(head: &Head<'_>) -> Result<Option<Expect<'static>>, Response<'static>> {
     match (head.if_match, head.if_none_match) {
         (None, None) => Ok(None),

@@ -22,7 +22,7 @@ struct Member<'a> {
 
 pub(super) fn page() -> Response<'static> {
     let response = Response { status: "200 OK", fields: String::new(), body: Cow::Borrowed(PAGE) };
-    // Nothing but what is in the page runs in it.
+    // Only the page's own inline script may run.
     let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; img-src data:; connect-src http: https:";
     response.with("Content-Type: text/html; charset=utf-8").with(&format!("Content-Security-Policy: {policy}"))
 }

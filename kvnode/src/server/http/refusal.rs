@@ -1,4 +1,4 @@
-//! Responses for replies that are no results.
+//! Error responses.
 
 use wire::{BusyReason, RejectedReason, Reply};
 

@@ -5,7 +5,7 @@ use std::io::Write;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Response<'a> {
-    /// Code and words.
+    /// Status code and reason phrase.
     pub(crate) status: &'static str,
     /// Header fields, each with its line end.
     pub(crate) fields: String,
