@@ -60,7 +60,6 @@ pub(crate) enum ProcessFault {
     Recover,
 }
 
-/// Faults of a link.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum LinkFault {
     /// This share of the packets is lost.

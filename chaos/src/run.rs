@@ -10,7 +10,7 @@ mod clients; // a thread and a Clerk each
 mod events; // what clients did and saw besides the history
 mod findings; // problems outside the history
 mod finish; // the checks after the last fault
-mod leases; // whether keys ended with their leases, and watchers were told
+mod leases; // whether keys ended with their leases, and watchers saw it
 mod locks; // whether a lock had one holder at a time
 mod memory; // reads from the memory of clients
 mod observer; // records the leaders

@@ -265,7 +265,6 @@ impl Cluster {
         Ran::run(self.kvcli_command(&self.endpoints(), args), stdin)
     }
 
-    /// A command for `kvcli`.
     pub fn kvcli_command<A: AsRef<OsStr>>(&self, endpoints: &str, args: impl IntoIterator<Item = A>) -> Command {
         let mut command = kvcli_command(["--endpoints", endpoints]);
         command.args(&self.kvcli_args).args(args);

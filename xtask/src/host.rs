@@ -42,7 +42,6 @@ fn browser_works() -> bool {
     shell::output("chromium", &["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom", "about:blank"]).is_some()
 }
 
-/// The result.
 pub(crate) struct Host {
     root: bool,
     facts: Vec<(&'static str, String)>,

@@ -7,9 +7,7 @@ use std::sync::Arc;
 /// A client, session or node, as its own system calls it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Name {
-    /// A number.
     Number(u64),
-    /// A word.
     Text(Arc<str>),
 }
 

@@ -113,8 +113,7 @@ pub fn read(mut input: impl BufRead) -> Result<History, ReadError> {
 /// One operation from one line.
 ///
 /// # Errors
-///
-/// It is none.
+/// The line is not a valid operation.
 pub fn parse(line: &[u8]) -> Result<Op, LineError> {
     serde_json::from_slice::<Line<'_>>(line)?.into_op()
 }

@@ -9,7 +9,6 @@ use std::collections::HashSet;
 use crate::model::{Does, Event, Key, Model, Undo, over_before, spread};
 use crate::search::twins;
 
-/// The result.
 pub(crate) enum Placed {
     Fits,
     /// The furthest event that was reached and whose answer is impossible, counted from 0, and the value of the key there.

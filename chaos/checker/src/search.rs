@@ -11,7 +11,6 @@ use std::ops::Range;
 use crate::Limits;
 use crate::model::{Does, Event, Key, Model, Undo, over_before, spread};
 
-/// The result.
 pub(crate) enum Search {
     Fits,
     Impossible,

@@ -1,4 +1,4 @@
-//! Finds reads of several keys that show a part of a transaction. Two operations prove that, so it is told before anything is searched.
+//! Finds reads of several keys that show a part of a transaction. Two operations prove that, so it is reported before the search begins.
 //!
 //! A read that shows one write of a transaction came after it. So it cannot show a value that the transaction has found under another key and
 //! replaced, if nobody wrote that value again.

@@ -13,7 +13,6 @@ use crate::place::{Next, Placed, place};
 use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
 use crate::versions::{self, Ceiling, Known, Unplaced};
 
-/// The result.
 pub(crate) enum Witness {
     Fits,
     /// No contradiction, but some answers have no position.

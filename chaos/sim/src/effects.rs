@@ -33,7 +33,6 @@ effects! {
     AllPowerLost = "all-power-lost",
     /// A sector was lost that was written and not synced.
     LostSector = "lost-sector",
-    /// Recovery was interrupted.
     RecoveryInterrupted = "recovery-interrupted",
     /// Recovery failed because the disk was full, and was repeated.
     RecoveryDiskFull = "recovery-disk-full",
@@ -49,7 +48,6 @@ effects! {
     BlockedMessage = "blocked-message",
     /// A message was lost, or had to be retransmitted.
     LostMessage = "lost-message",
-    /// A message was duplicated.
     DuplicatedMessage = "duplicated-message",
     /// A message was dropped because the queue was full.
     QueueFull = "queue-full",
@@ -57,7 +55,6 @@ effects! {
     LateMessage = "late-message",
     /// An old message was delivered again.
     ReplayedMessage = "replayed-message",
-    /// A connection was reset.
     ConnectionReset = "connection-reset",
     /// A connection was closed because the peer was silent.
     SilentPeer = "silent-peer",
@@ -81,7 +78,6 @@ effects! {
     LeaderTransferred = "leader-transferred",
     /// A new machine has taken the place of a lost one, and votes.
     MemberReplaced = "member-replaced",
-    /// A member was removed.
     MemberRemoved = "member-removed",
     /// A new member has taken the place of a removed one, and votes.
     MemberAdded = "member-added",

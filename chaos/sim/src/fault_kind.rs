@@ -25,7 +25,6 @@ pub enum FaultKind {
     DegradedLinks,
     /// Old messages are delivered again.
     Replays,
-    /// Syncs are slow.
     SlowSyncs,
     /// Syncs fail.
     SyncErrors,

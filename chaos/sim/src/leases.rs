@@ -39,7 +39,7 @@ impl Leases {
         self.known.iter().filter(is_over).map(|(id, _)| *id)
     }
 
-    /// The cluster time of an entry has come. Returns the keys that go because of it.
+    /// Advances to the cluster time of an entry. Returns the keys that expire.
     pub(crate) fn pass(&mut self, time_ms: u64) -> Vec<Vec<u8>> {
         let mut gone = Vec::new();
         for _ in 0..ENDED_PER_ENTRY_MAX {

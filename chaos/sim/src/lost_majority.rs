@@ -147,7 +147,7 @@ impl World {
         entries.last().map_or(base, |meta| meta.id())
     }
 
-    /// Clients cannot go on with the new cluster. What they were told of later entries does not count any more; such a write is as one of unknown outcome.
+    /// Clients cannot continue with the new cluster. Acknowledged writes after `common` count as writes of unknown outcome.
     fn forget_calls(&mut self, common: Index) {
         let position = |call: &Call| match &call.outcome {
             Some(Ok(Answer::Written(written))) => Some(written.position),

@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 /// Which events are recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keep {
-    /// Nothing.
     Nothing,
     /// The last events, up to this number.
     Last(usize),

@@ -171,7 +171,6 @@ pub(crate) enum Internal {
     Hold,
     /// Tries one facility.
     Probe {
-        /// Which.
         name: String,
     },
     /// The supervisor.
@@ -182,7 +181,7 @@ fn count(text: &str) -> Result<usize, String> {
     text.parse().ok().filter(|count| (1..=HOSTS_MAX).contains(count)).ok_or_else(|| format!("a number from 1 to {HOSTS_MAX}"))
 }
 
-/// How long something may last in a cluster that is up: a clock has an end, and nobody waits for it.
+/// Parses a duration in a running cluster. It is bounded, so that adding it to a clock cannot overflow.
 fn while_up(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if !time.is_zero() && time <= WHILE_UP_MAX { Ok(time) } else { Err("a time above 0 and up to 365d".to_owned()) }

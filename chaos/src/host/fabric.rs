@@ -227,7 +227,7 @@ enum AtOnce {
     Nothing,
     /// Reset its connection.
     Reset,
-    /// Deliver it, so many times.
+    /// Deliver it this many times.
     Arrives {
         times: usize,
     },

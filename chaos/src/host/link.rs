@@ -70,11 +70,9 @@ pub(crate) struct Counters {
     pub(crate) reset: u64,
     /// Lost at random.
     pub(crate) lost: u64,
-    /// Duplicated.
     pub(crate) duplicated: u64,
     /// Overtaken by a later packet.
     pub(crate) reordered: u64,
-    /// Delayed.
     pub(crate) delayed: u64,
     /// The sum of the delays; those of packets in transit count up to now.
     pub(crate) delayed_us: u64,

@@ -21,7 +21,6 @@ const CONVERGE_MAX: Duration = Duration::from_secs(60);
 const CALL_MAX: Duration = Duration::from_secs(120);
 /// After this time a client is considered stuck: it has to finish at most two calls.
 const FINISH_MAX: Duration = Duration::from_secs(300);
-/// Client hosts.
 const CLIENT_HOSTS: usize = 2;
 /// The interval between two calls of `Cluster::turn`.
 const TURN: Duration = Duration::from_millis(10);

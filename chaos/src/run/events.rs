@@ -1,10 +1,10 @@
-//! What clients did and saw besides the calls of the history: the material of the judges of `registry` and `locks`.
+//! What clients did and saw besides the calls of the history: the input of the checkers of `registry` and `locks`.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// The maximum number of violations that a judge reports.
+/// The maximum number of violations that a checker reports.
 pub(crate) const WRONG_MAX: usize = 10;
 
 /// What a client did or saw. A line of `registry.jsonl` or `locks.jsonl`.
@@ -54,7 +54,7 @@ pub(crate) enum What {
         key: Option<String>,
         found: Vec<KeyState>,
     },
-    /// All changes after `since`, as a watcher was told.
+    /// All changes after `since`, as a watcher received them.
     Changes {
         since: u64,
         changes: Vec<KeyState>,
@@ -71,7 +71,7 @@ pub(crate) enum What {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LockStep {
-    /// `held`: the lock was free. Nobody else may get it before `until_ns`.
+    /// `held`: the lock was free. No other client may get it before `until_ns`.
     Claim {
         shared: bool,
         held: bool,
@@ -106,7 +106,7 @@ pub(crate) struct KeyState {
 }
 
 impl Event {
-    /// The keys and changes that the client was told.
+    /// The keys and changes that the client received.
     pub(crate) fn keys(&self) -> &[KeyState] {
         if let What::Read { found: keys, .. } | What::Changes { changes: keys, .. } = &self.what { keys } else { &[] }
     }
@@ -146,7 +146,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// Shows when an entry of the log was applied: at the latest when any client was told its position or a higher one.
+/// Shows when an entry of the log was applied: at the latest when any client received its position or a higher one.
 pub(crate) struct Known<'e> {
     /// The events with a position, in its order, each with the earliest of them from there on.
     events: Vec<(u64, &'e Event)>,

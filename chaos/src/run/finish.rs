@@ -16,7 +16,7 @@ use crate::fault::Fault;
 /// The timeout of a call when all faults are healed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waits until every lease has ended, so that no key goes while the final states are compared.
+/// Waits until every lease has ended, so that no key expires while the final states are compared.
 pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;

@@ -1,7 +1,7 @@
-//! Judges the workload `registry`: no key ends before its lease, every watcher is told of every change once and in order, and all answers agree on which
+//! Checks the workload `registry`: no key ends before its lease, every watcher receives every change once and in order, and all answers agree on which
 //! keys there were at each position of the log.
 //!
-//! A lease has ended too early if an entry that ended it was known before the lease's time had passed since the beginning of the last call that renewed it.
+//! A lease has ended too early if an entry that ended it was known before the lease's TTL had passed since the beginning of the last call that renewed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,7 +15,7 @@ use crate::ending::Ending;
 pub(crate) struct Tested {
     renewals: usize,
     changes: usize,
-    /// Keys that ended although nobody revoked their lease.
+    /// Keys that expired: their lease was not revoked.
     expired: usize,
 }
 
@@ -57,7 +57,7 @@ struct Judge<'e> {
 /// By key and position of its write: a position, and the event that shows it.
 type Sightings<'e> = BTreeMap<(&'e str, u64), (u64, &'e Event)>;
 
-/// A write of a key, as clients were told.
+/// A write of a key, as clients saw it.
 struct Write<'e> {
     /// `None`: only its own client knows it.
     version: Option<u64>,
@@ -110,7 +110,7 @@ impl<'e> Judge<'e> {
         self.renewals.entry(lease).or_default().push((position, end_ns, event));
     }
 
-    /// Watchers are told the same changes: no gap, no repetition, no other order.
+    /// Watchers receive the same changes: no gap, no repetition, no other order.
     fn changes(&self, tested: &mut Tested) -> Option<String> {
         let mut log: BTreeMap<u64, (&Event, Vec<&KeyState>)> = BTreeMap::new();
         let updates = || {
@@ -232,7 +232,7 @@ impl<'e> Judge<'e> {
         wrong.into_values().collect()
     }
 
-    /// What is wrong if this lease had ended at this position.
+    /// The violation, if it is one that this lease had ended at this position.
     fn ended_early(&self, lease: u64, position: u64) -> Option<String> {
         let renewals = self.renewals.get(&lease)?;
         if let Some((_, _, late)) = renewals.iter().find(|(at, ..)| position < *at) {

@@ -1,4 +1,4 @@
-//! Judges the workload `locks`: one client at a time holds a lock, or several that share it, and no client loses a lock early.
+//! Checks the workload `locks`: one client at a time holds a lock, or several that share it, and no client loses a lock early.
 //!
 //! A claim held its lock at the position of its token, if the lock was free, and at the position of every write that checked the token. In the order of the
 //! log the tokens must not fall; only shared claims may alternate. So a claim has ended once a later one holds the lock, unless both are shared.

@@ -5,7 +5,7 @@
 
 use checker::Op;
 
-/// Stands in a history for the node that answered.
+/// The node name in a history for a read that a cache answered.
 pub(crate) const MEMORY: &str = "memory";
 
 /// Whether a client has answered the call from its own memory.

@@ -19,14 +19,14 @@ pub(crate) struct Ended {
     pub(crate) versions: Vec<u64>,
     /// The token that settles an unknown write.
     pub(crate) token: Option<Token>,
-    /// The nodes belong to another cluster than the clerk: a new one was made of the old.
+    /// The nodes belong to a different cluster than the clerk: the old one was recovered under a new id.
     pub(crate) is_refused: bool,
     /// A local error, which says nothing about the cluster.
     pub(crate) local: Option<String>,
 }
 
 impl Ended {
-    /// Without anything else that a reply can tell.
+    /// Only the outcome; all other fields are empty.
     pub(crate) fn of(outcome: Outcome) -> Ended {
         Ended { outcome, position: None, version: None, versions: Vec::new(), token: None, is_refused: false, local: None }
     }

@@ -107,7 +107,7 @@ const QUIET: Duration = Duration::from_secs(2);
 const AFTERWARDS: Duration = Duration::from_secs(1);
 
 impl Kind {
-    /// The variants that are possible with so many nodes.
+    /// The variants that are possible with this many nodes.
     fn faults(&self, nodes: usize) -> Vec<Fault> {
         let fault = |form: &&str| Fault::parse(&form.split(' ').collect::<Vec<_>>()).expect("our own words");
         self.forms.iter().map(fault).filter(|fault| fault.check(nodes, 1).is_ok()).collect()
@@ -127,7 +127,7 @@ fn share(kinds: usize, time: Duration) -> Duration {
     time.saturating_sub(QUIET + AFTERWARDS) / u32::try_from(kinds.max(1)).unwrap_or(u32::MAX)
 }
 
-/// The shortest run in which so many kinds can occur.
+/// The shortest run in which this many kinds can occur.
 pub(crate) fn time_min(kinds: usize) -> Duration {
     QUIET + AFTERWARDS + HOLD_MIN * 3 / 2 * u32::try_from(kinds).unwrap_or(u32::MAX)
 }

@@ -39,8 +39,8 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
-    /// How long a call takes at most, unless the scenario says otherwise. Shorter than most faults: some outcomes must be unknown, above
-    /// all where it is their settling that is tested.
+    /// The timeout of a call, unless the scenario sets one. It is shorter than most faults: some outcomes must be unknown, especially in workloads that test
+    /// how they are settled.
     pub(crate) fn timeout(self) -> Duration {
         match self {
             Workload::Session => Duration::from_millis(400),
@@ -55,12 +55,12 @@ impl Workload {
         }
     }
 
-    /// As the command line has it.
+    /// The name on the command line.
     pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 
-    /// Whether another client is to learn later what became of a write of unknown outcome.
+    /// Whether another client will later settle a write of unknown outcome.
     pub(crate) fn settles(self, rng: &mut Rng) -> bool {
         match self {
             Workload::Session => true,
@@ -72,7 +72,7 @@ impl Workload {
 
 /// Fewer keys make every read contended; more make the history easier to judge.
 const SLOTS: usize = 8;
-/// Behind so many appends a slot goes on with a new key: values stay short.
+/// After this many appends a slot switches to a new key, so that values stay short.
 const APPENDS_PER_KEY: u64 = 200;
 
 /// The prefix of the keys that clients cache.
@@ -88,7 +88,7 @@ pub(crate) fn has_cache(client: usize) -> bool {
 pub(crate) struct Rotation([AtomicU64; SLOTS]);
 
 impl Rotation {
-    /// The key of a slot now; whether this call adds to it.
+    /// The current key of a slot. `adds`: this call appends to it.
     fn key(&self, prefix: &str, slot: usize, adds: bool) -> Vec<u8> {
         let counter = &self.0[slot];
         let count = if adds { counter.fetch_add(1, Ordering::Relaxed) } else { counter.load(Ordering::Relaxed) };
@@ -96,7 +96,7 @@ impl Rotation {
     }
 }
 
-/// What is asked next: for the history, and in the Clerk's words.
+/// The next call, in the form of the history and as an `Ask`.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Asked {
     pub(crate) call: Call,
@@ -108,14 +108,14 @@ pub(crate) fn is_stale(ask: &Ask) -> bool {
     matches!(ask, Ask::GetStale { .. } | Ask::Scan(Range { stale: true, .. }))
 }
 
-/// One client's side of it.
+/// Generates the calls of one client.
 pub(crate) struct Script {
     workload: Workload,
     client: usize,
     rng: Rng,
     rotation: Arc<Rotation>,
     writes: u64,
-    /// What this client last saw under each key.
+    /// The last value that this client saw under each key.
     seen: BTreeMap<Vec<u8>, Seen>,
 }
 
@@ -138,7 +138,7 @@ impl Script {
         let ask = match (ask(&call), &call) {
             (Ask::Get { key }, _) if self.is_mixed() && self.rng.u32(..8) == 0 => Ask::GetStale { key },
             (Ask::Scan(range), _) if self.rng.u32(..4) == 0 => Ask::Scan(Range { stale: true, ..range }),
-            // No value and no version comes twice: to expect the one is to expect the other.
+            // No value and no version occurs twice, so expecting a value is equivalent to expecting its version.
             (Ask::Cas { key, value, .. }, Call::Cas { key: short, expect: Some(_), .. }) if self.is_mixed() && self.rng.bool() => {
                 let version = self.seen.get(short).and_then(|seen| seen.version).expect("it comes with the value");
                 Ask::Cas { key, expect: Expectation::Version(version), value }
@@ -227,7 +227,7 @@ impl Script {
         }
     }
 
-    /// Every operation. Few calls are for what is long: a megabyte takes as long as hundreds of them.
+    /// Every operation. Few calls use long keys or values: a megabyte takes as long as hundreds of them.
     fn anything(&mut self, slot: usize) -> Call {
         match self.rng.u32(..32) {
             0 | 1 => return self.transaction(),
@@ -263,7 +263,7 @@ impl Script {
         self.value_of(None)
     }
 
-    /// Of about this length; without one it is short.
+    /// A value of about this length; short if there is none.
     fn value_of(&mut self, len: Option<usize>) -> Vec<u8> {
         self.writes += 1;
         let len = len.or_else(|| (self.is_mixed() && self.rng.u32(..32) == 0).then(|| self.rng.usize(..1000)));
@@ -283,7 +283,7 @@ impl Script {
         Call::Scan { from: bound(first.min(last)), to: bound(first.max(last) + 1), limit }
     }
 
-    /// What was answered, for those calls that build on what was seen.
+    /// Records an answer, for later calls that depend on it.
     /// `versions`: that of the key, or of each key that a read of several has found.
     pub(crate) fn learn(&mut self, call: &Call, answer: &Answer, versions: &[u64]) {
         let version = versions.first().copied();

@@ -1,4 +1,4 @@
-//! Requests to a chosen node, by nobody who would ask again or ask another node.
+//! Requests to a chosen node, without a clerk: they are neither retried nor redirected.
 
 use raft::{EntryId, Index};
 use wire::{CallId, Op, Reply, Request, SessionId};

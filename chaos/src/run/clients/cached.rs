@@ -27,7 +27,7 @@ impl Client {
     fn call_cached(&mut self, clerk: &mut Clerk, cached: &Cached) -> Result<Option<()>, String> {
         let Asked { mut call, .. } = self.script.next();
         let (misses, begun) = (cached.misses(), now_ns(self.options.start));
-        // A transaction through a cache does not tell its position. So each also writes a key that nobody else writes.
+        // A transaction through a cache does not tell its position. So each also writes a key that no other client writes.
         let own_key = format!("{CACHED}{}", self.name()).into_bytes();
         if let Call::Transaction { writes, .. } = &mut call {
             writes.push(Call::Put { key: own_key.clone(), value: format!("t{begun}").into() });
@@ -44,7 +44,7 @@ impl Client {
             (call, Outcome::Ok(_)) if call.is_read() && cached.misses() == misses => op.node = Some(MEMORY.into()),
             _ => {}
         }
-        // After a write of unknown outcome most clients keep their cache: it must not show what was there before.
+        // After a write of unknown outcome most clients keep their cache: it must not return the previous value.
         let needs_other = ended.is_refused || op.outcome == Outcome::Unknown && self.rng.u32(..4) == 0;
         self.send(op)?;
         Ok((!needs_other).then_some(()))
@@ -65,7 +65,7 @@ impl Client {
     }
 }
 
-/// Makes a call through a cache. The checks of a transaction become what it has read.
+/// Makes a call through a cache. The reads of a transaction become its checks.
 fn perform(cached: &Cached, call: &mut Call) -> Ended {
     let written = |position| clerk::Answer::Written(Written { outcome: WriteOutcome::Committed, version: 0, position });
     let answer = match call {

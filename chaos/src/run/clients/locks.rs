@@ -1,5 +1,4 @@
-//! The workload `locks`: clients take a few locks in turns, and write a key under each. Some die with a lock. Others stand still until they have lost it, and
-//! write then.
+//! The workload `locks`: clients take a few locks in turns, and write a key under each. Some die with a lock. Others pause until they have lost it, and then write.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ const PREFIX: &str = "lock/";
 const LOCKS: usize = 2;
 /// The longest wait of one call, so that the end of the run is noticed.
 const WAIT: Duration = Duration::from_millis(500);
-/// How long a client waits for its lock after the last fault. Nobody holds one for long then.
+/// How long a client waits for its lock after the last fault. No client holds one for long then.
 const LAST_WAIT_MAX: Duration = Duration::from_secs(30);
 
 struct Claim {
@@ -144,7 +143,7 @@ impl Client {
         released.map_or_else(|error| self.go_on_after(clerk, &error), |_| Ok(()))
     }
 
-    /// A clerk that the nodes refuse is replaced: a new cluster was made of theirs.
+    /// A clerk that the nodes refuse is replaced: their cluster was recovered under a new id.
     fn go_on_after(&mut self, clerk: &mut Clerk, error: &ClerkError) -> Result<(), String> {
         self.tolerate(error)?;
         if let ClerkError::Refused { .. } = error {
@@ -159,7 +158,7 @@ impl Client {
         self.tell_step(Some(call_ns), Some(claim.lock.token().0), claim, step)
     }
 
-    /// Nobody else may have the lock before its time has passed since this call began, or as long as the clerk says that something is left of it.
+    /// No other client may get the lock before its TTL has passed since this call began, or while `Lock::left` is above zero.
     fn until_ns(&self, call_ns: u64, lock: &Lock) -> u64 {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let now_ns = now_ns(self.options.start);

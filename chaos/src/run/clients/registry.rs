@@ -20,7 +20,7 @@ impl Client {
         self.watch(PREFIX)
     }
 
-    /// Lives as one service after the other.
+    /// Registers one service after another, each under a lease.
     pub(super) fn serve(&mut self) -> Result<(), String> {
         while !self.is_over() {
             let mut clerk = self.clerk()?;

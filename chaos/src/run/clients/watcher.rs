@@ -1,4 +1,4 @@
-//! A client that watches keys, and records what it is told.
+//! A client that watches keys, and records the updates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use clerk::{Change, ChangeKind, Item, Range, Update, WatchOptions};
 use super::Client;
 use crate::run::events::{KeyState, What};
 
-/// After so many updates the view of a watcher is recorded.
+/// After this many updates the view of a watcher is recorded.
 const VIEW_EVERY: u64 = 16;
 
 /// The keys as a watcher knows them.

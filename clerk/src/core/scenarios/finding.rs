@@ -81,7 +81,7 @@ fn a_put_started_before_the_nodes_succeeds() {
         }
         script.pass(MS);
     }
-    assert!((40..200).contains(&dials), "patient, but no hammer: {dials} dials in a second");
+    assert!((40..200).contains(&dials), "it retries, with a back-off: {dials} dials in a second");
     while script.dialling.is_empty() {
         script.pass(MS);
     }
