@@ -21,12 +21,12 @@ use crate::ending::{Ending, Failure};
 
 #[derive(Args)]
 pub(crate) struct LabArgs {
-    /// Its id: K-A4. `list` prints all of them.
+    /// The id of the case, such as K-A4. `list` prints all of them.
     case: String,
     /// One round instead of three, and three seconds of load in it.
     #[arg(long)]
     short: bool,
-    /// For what clients and the partitioner draw.
+    /// The seed for the random choices of the clients and the partitioner.
     #[arg(long)]
     seed: Option<u64>,
 }

@@ -28,8 +28,8 @@ Data:
   delete KEY           remove a key (also: del, rm)
   cas KEY [VALUE]      write a value if the key is as expected
   incr KEY [N]         add to a number
-  lease ...            delete keys when nobody renews them
-  lock NAME ...        run a command while nobody else holds the lock
+  lease ...            manage leases, whose keys expire unless renewed
+  lock NAME ...        run a command while holding a lock
   txn [FILE]           write several keys: all or nothing
   scan [PREFIX]        print keys and values in order (also: ls)
   watch [PREFIX]       report changes as they happen, or keep files equal to keys
@@ -38,19 +38,19 @@ Data:
   backup FILE          save everything in a file, for `kvnode restore`
 
 Cluster:
-  status               how the cluster is, member by member
-  doctor               what is wrong or soon will be, and what to do
-  wait                 wait until it serves
+  status               show the state of the cluster and its members
+  doctor               find present and upcoming problems, and suggest fixes
+  wait                 wait until the cluster serves requests
   member ...           list, add, promote, remove and replace members
-  transfer-leader      let another member lead
-  cluster ...          the level that all members support, for upgrades
-  user ...             who may read and write which keys
+  transfer-leader      make another member the leader
+  cluster ...          show or pin the level of the cluster, for upgrades
+  user ...             manage users and their roles
 
 Tools:
-  bench                how fast it is, and what a failover costs its clients
-  shell                a command per line, over one connection
+  bench                measure throughput, latency and failover time
+  shell                run one command per line, over one connection
   demo                 start three nodes, try them, kill the leader, clean up
-  help [COMMAND]       what a command does, and its options
+  help [COMMAND]       describe a command and its options
 
 Options:
 {options}{after-help}
@@ -73,7 +73,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("KVCLI_COM
     None => env!("CARGO_PKG_VERSION").into(),
 });
 
-/// Read and write a kvraft cluster, and see how it is.
+/// Read and write the keys of a kvraft cluster, and manage it.
 #[derive(Parser, Debug)]
 #[command(name = "kvcli", version = VERSION.as_str(), help_template = TEMPLATE, after_help = AFTER_HELP)]
 pub(crate) struct Cli {
@@ -88,13 +88,13 @@ pub(crate) const PLAIN: &str = "\0";
 
 #[derive(Args, Clone, Default, Debug)]
 pub(crate) struct Global {
-    /// Where to begin; the other members are learned from the first that answers [env: KVCLI_ENDPOINTS] [default: 127.0.0.1:7117].
+    /// Nodes to connect to; the other members are learned from the first that answers [env: KVCLI_ENDPOINTS] [default: 127.0.0.1:7117].
     #[arg(long, value_name = "HOST:PORT,...")]
     pub(crate) endpoints: Option<String>,
-    /// Bounds one request, all retries included: 300ms, 5s, 1m [env: KVCLI_TIMEOUT] [default: 5s; wait: 30s].
+    /// The timeout of one request, including all retries: 300ms, 5s, 1m [env: KVCLI_TIMEOUT] [default: 5s; wait: 30s].
     #[arg(long, value_name = "TIME")]
     pub(crate) timeout: Option<String>,
-    /// How results look [env: KVCLI_OUTPUT] [default: table on a terminal; else raw for get, plain for the others].
+    /// The output format [env: KVCLI_OUTPUT] [default: table on a terminal; else raw for get, plain for the others].
     #[arg(short, long, value_name = "MODE")]
     pub(crate) output: Option<String>,
     /// Every KEY is NAME/KEY in the cluster, and is printed without NAME/ [env: KVCLI_NAMESPACE].
@@ -102,7 +102,7 @@ pub(crate) struct Global {
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
-    /// Settle the write, or go on with the load, that ended with this token: at most once in all. The command must be as printed.
+    /// Settle the write, or continue the load, that printed this token. The write takes effect at most once. Run the command exactly as printed.
     #[arg(long, value_name = "TOKEN")]
     pub(crate) resume: Option<Token>,
 }
@@ -145,7 +145,7 @@ pub(crate) fn definition() -> clap::Command {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Write VALUE under KEY, and wait until a majority has it on disk. Exits 4 if the answer was lost on the way back.
+    /// Write VALUE under KEY, and wait until a majority has it on disk. Exits 4 if the outcome is unknown.
     #[command(visible_alias = "set", after_help = "Examples:\n  kvcli put greeting hello\n  kvcli put --ttl 10m session/17 < session.json")]
     Put {
         #[command(flatten)]
@@ -153,10 +153,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// Add VALUE to the end of what KEY holds (a missing key is an empty value), and wait until a majority has it on disk.
+    /// Append VALUE to the value of KEY (a missing key is an empty value), and wait until a majority has it on disk.
     #[command(after_help = "Examples:\n  kvcli append log 'one more line'\n  date | kvcli append log -")]
     Append(Write),
-    /// Print what KEY holds, after every write that finished before. Waits for a majority. Exits 1 if there is no such key.
+    /// Print the value of KEY, including the effect of every write that has finished. Waits for a majority. Exits 1 if there is no such key.
     ///
     /// Several keys are printed with their values, as they all were at one point in time.
     #[command(after_help = "Examples:\n  kvcli get greeting\n  kvcli get -o json alice bob")]
@@ -164,7 +164,7 @@ pub(crate) enum Command {
         /// Any bytes, at most 64 KiB. Several: at most 1024, with 2 MiB of values.
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<OsString>,
-        /// Do not wait: any node says what it has, possibly old, and how old on standard error.
+        /// Read from any node without waiting for a majority. The data may be stale; its age is printed on standard error.
         #[arg(long)]
         stale: bool,
     },
@@ -181,7 +181,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// Add N to the number that KEY holds, wait until a majority has it on disk, and print the sum. Exits 1 if KEY holds no number.
+    /// Add N to the number that KEY holds, wait until a majority has it on disk, and print the sum. Exits 1 if the value is not a number.
     #[command(after_help = "Examples:\n  kvcli incr visits\n  kvcli incr stock -3")]
     Incr {
         /// Any bytes, at most 64 KiB. A missing key is 0.
@@ -192,7 +192,7 @@ pub(crate) enum Command {
     },
     /// Grant, renew, end and list leases. Keys that are written with a lease are deleted when it ends.
     ///
-    /// A lease ends when its time has passed since it was granted or last renewed, never earlier.
+    /// A lease ends when its TTL has passed since it was granted or last renewed, never earlier.
     #[command(
         after_help = "Examples:\n  lease=$(kvcli lease grant 10s) && kvcli put --lease $lease web/$HOSTNAME up\n  kvcli lease keep $lease --every 3s",
         subcommand_required = true
@@ -201,16 +201,16 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: LeaseCommand,
     },
-    /// Run COMMAND while it holds the lock NAME, and exit as it does. The command ends before others can have the lock.
+    /// Run COMMAND while holding the lock NAME, and exit with its exit code. The command is stopped before another client can get the lock.
     ///
     /// KV_LOCK_TOKEN is set for COMMAND: a transaction with `check-lock NAME TOKEN` changes nothing once the lock has been lost. Without COMMAND it prints
     /// the token and holds the lock until Ctrl-C.
     #[command(after_help = "Examples:\n  kvcli lock backup -- ./backup.sh\n  kvcli lock --list")]
     Lock(LockArgs),
-    /// Write several keys if some are as expected: all or nothing. Waits until a majority has it on disk. Exits 1 if a check fails.
+    /// Write several keys atomically if all checks hold. Waits until a majority has it on disk. Exits 1 if a check fails.
     ///
     /// A line of FILE is `check KEY CONDITION`, `check-lock NAME TOKEN`, `put KEY VALUE [ttl TIME | lease ID]`, `append KEY VALUE`, `delete KEY` or `incr KEY [N]`, its words
-    /// quoted as in a shell. CONDITION is `absent`, `exists`, `version N`, `value V` or `unchanged-since POSITION`. A JSON document may say the same.
+    /// quoted as in a shell. CONDITION is `absent`, `exists`, `version N`, `value V` or `unchanged-since POSITION`. FILE may also be a JSON document.
     #[command(
         after_help = "Examples:\n  kvcli txn transfer.txt\n  printf 'check alice exists\\nincr alice -5\\nincr bob 5\\n' | kvcli txn"
     )]
@@ -218,27 +218,27 @@ pub(crate) enum Command {
         /// Left out, or `-`: standard input.
         file: Option<PathBuf>,
     },
-    /// Print keys and values in byte order, as they all were at one point in time, however many. Waits for a majority first.
+    /// Print keys and values in byte order, as of one point in time. Waits for a majority first.
     #[command(visible_alias = "ls", after_help = "Examples:\n  kvcli scan user/\n  kvcli ls --keys-only --from a --to b --limit 10")]
     Scan(ScanArgs),
-    /// Print every change of keys as it happens, in order and without gaps, until Ctrl-C. Then it says where to resume.
+    /// Print every change of keys as it happens, in order and without gaps, until Ctrl-C. Then print the position to resume from.
     ///
     /// A line is the event (put, append, delete, expire), the key, and its new value or what was appended.
     #[command(after_help = "Examples:\n  kvcli watch config/ -o json\n  kvcli watch config/ --into /etc/app --exec 'systemctl reload app'")]
     Watch(WatchArgs),
     /// Print all keys and values in byte order, as they all were at one point in time, in lines that `load` reads. Waits for a majority first.
     ///
-    /// A line is the key, a tab, and the value; or, where those bytes would not survive that, a JSON document. On a terminal: as scan.
+    /// A line is the key, a tab, and the value; or a JSON document if key or value does not fit that format. On a terminal: as scan.
     #[command(after_help = "Examples:\n  kvcli dump > backup.tsv\n  kvcli dump -o jsonl | jq -r .key")]
     Dump {
-        /// Do not wait: any node says what it has, possibly old, and how old on standard error.
+        /// Read from any node without waiting for a majority. The data may be stale; its age is printed on standard error.
         #[arg(long)]
         stale: bool,
     },
     /// Write a key and its value for each line of FILE, up to 64 at a time, and wait until a majority has them all on disk.
     ///
     /// A line is the key, a tab, and the value up to the line feed: any bytes, no escapes. A line that begins with `{` is JSON: key or
-    /// key_b64, value or value_b64. Lines with the same key keep their order. If it ends early, it says with which line to go on.
+    /// key_b64, value or value_b64. Lines with the same key keep their order. If it ends early, it prints the line to continue with.
     /// With --csv, --etcd or --redis, a line is a record of that format.
     #[command(after_help = "Examples:\n  kvcli load backup.tsv\n  kvcli --endpoints old dump | kvcli --endpoints new load")]
     Load(LoadArgs),
@@ -247,10 +247,10 @@ pub(crate) enum Command {
     /// FILE gets its name when it is complete and on disk. It has checksums: `kvcli backup verify FILE` finds damage.
     #[command(after_help = "Examples:\n  kvcli backup \"kvraft-$(date +%F).backup\"\n  kvcli backup verify kvraft-2027-01-31.backup")]
     Backup(BackupArgs),
-    /// Ask every member how it is; waits for none longer than it takes to call it unreachable. Exits 0 healthy, 1 not, 3 nobody answers.
+    /// Show the status of every member. Exits 0 if the cluster is healthy, 1 if it is not, and 3 if no node answers.
     #[command(after_help = "Examples:\n  kvcli status --watch\n  kvcli status -o json | jq -r .verdict")]
     Status {
-        /// Again every second, until Ctrl-C (130).
+        /// Repeat every second, until Ctrl-C (130).
         #[arg(long)]
         watch: bool,
     },
@@ -260,11 +260,11 @@ pub(crate) enum Command {
     /// Wait until a leader serves. Exits 3 if none does within the timeout (30s).
     #[command(after_help = "Examples:\n  kvcli wait\n  kvcli wait --all --timeout 2m")]
     Wait {
-        /// And until every member answers and has caught up.
+        /// Also wait until every member answers and has caught up.
         #[arg(long)]
         all: bool,
     },
-    /// Show and change who belongs to the cluster. Writes and reads go on meanwhile.
+    /// List and change the members of the cluster. Writes and reads continue meanwhile.
     #[command(
         after_help = "Examples:\n  kvcli member add n4=10.0.0.4:7217\n  kvcli member replace n3 n3=10.0.0.9:7217",
         subcommand_required = true
@@ -273,7 +273,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: MemberCommand,
     },
-    /// Let another member lead: NAME, or the one that is best prepared. Writes and reads wait some milliseconds.
+    /// Transfer leadership to NAME, or to a voter that the leader chooses. Writes and reads wait a few milliseconds.
     #[command(after_help = "Examples:\n  kvcli transfer-leader\n  kvcli transfer-leader n2")]
     TransferLeader {
         /// The next leader.
@@ -285,17 +285,17 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: ClusterCommand,
     },
-    /// Say who may read and write which keys. Before there is an admin of all keys, everybody may do everything.
+    /// Manage users and their roles. Until there is an admin of all keys, every client has full access.
     ///
-    /// A user is known by its token, or by its certificate, if that has the same name.
+    /// A user is identified by its token, or by a certificate with the same name.
     #[command(after_help = "Examples:\n  kvcli user grant app write app/\n  kvcli user token app app.token", subcommand_required = true)]
     User(UserArgs),
-    /// Measure the cluster: many clients on one thread, each asking for the next thing when it has the last. Exits 1 on any error.
+    /// Measure the cluster: many clients on one thread, each sending its next request when the last one has finished. Exits 1 on any error.
     #[command(after_help = "Examples:\n  kvcli bench --op get --clients 256\n  kvcli bench --clients 16 --failover --seconds 30 --json")]
     Bench(BenchArgs),
     /// Read commands from standard input, one per line, without the name of the program; one connection serves them all.
     ///
-    /// On a terminal with history and completion. Otherwise it stops at the first command that exits with more than 1, and exits so.
+    /// On a terminal with history and completion. Otherwise it stops at the first command that exits with more than 1, and exits with that code.
     #[command(after_help = "Examples:\n  kvcli shell\n  kvcli shell < commands.txt")]
     Shell,
     /// Start three nodes on this machine, try them, kill the leader while clients write, and clean up. Needs no root and no fixed port.
@@ -305,7 +305,7 @@ pub(crate) enum Command {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum MemberCommand {
-    /// List the members, with their addresses and what keeps them from being ready.
+    /// List the members, with their addresses and the problems of those that are not ready.
     List,
     /// Add a member, and print the command that starts it. It becomes a voter by itself when it has caught up.
     Add {
@@ -324,7 +324,7 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Remove a member for good. Its data directory is of no use afterwards.
+    /// Remove a member permanently. Its data directory cannot be used afterwards.
     Remove {
         /// The member.
         name: String,
@@ -332,7 +332,7 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Give the place of a lost member to a new machine, and print the command that starts it.
+    /// Replace a lost member with a new machine, and print the command that starts it.
     Replace {
         /// The lost member.
         old: String,
@@ -347,19 +347,19 @@ pub(crate) enum MemberCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct LockArgs {
-    /// Any bytes, at most 64 KiB. With --list: the beginning of the names.
+    /// Any bytes, at most 64 KiB. With --list: a prefix of the names.
     #[arg(required_unless_present = "list")]
     pub(crate) name: Option<OsString>,
-    /// Others can hold it at the same time, if they ask for a shared lock, too.
+    /// Take a shared lock: other clients with --shared can hold it at the same time.
     #[arg(long)]
     pub(crate) shared: bool,
-    /// How long others must wait if this machine is lost.
+    /// How long the lock lasts without a renewal, for example if this machine is lost.
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = parse_lock_ttl)]
     pub(crate) ttl: Duration,
-    /// Exit with 1 if it is not free within this time; 0s: at once. Without it, wait for ever.
+    /// Exit with 1 if it is not free within this time; 0s: at once. By default, wait indefinitely.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     pub(crate) wait: Option<Duration>,
-    /// Print who holds locks, and who waits for them.
+    /// List the holders and waiters of locks.
     #[arg(long, conflicts_with_all = ["shared", "ttl", "wait", "command"])]
     pub(crate) list: bool,
     /// The program, and its arguments.
@@ -375,12 +375,12 @@ pub(crate) enum LeaseCommand {
         #[arg(value_name = "TIME", value_parser = parse_ttl)]
         ttl: Duration,
     },
-    /// Renew a lease: its whole time begins again. Exits 1 if it has ended.
+    /// Renew a lease: restart its TTL. Exits 1 if it has ended.
     Keep {
         /// As printed by `grant`.
         #[arg(value_name = "ID", value_parser = parse_lease)]
         lease: LeaseId,
-        /// Again and again, until Ctrl-C (130): a third of its time is a good choice.
+        /// Renew at this interval until Ctrl-C (130). A third of the TTL is a good choice.
         #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
         every: Option<Duration>,
     },
@@ -390,7 +390,7 @@ pub(crate) enum LeaseCommand {
         #[arg(value_name = "ID", value_parser = parse_lease)]
         lease: LeaseId,
     },
-    /// List all leases with the time that they have left.
+    /// List all leases with their remaining time.
     List,
 }
 
@@ -398,7 +398,7 @@ pub(crate) enum LeaseCommand {
 pub(crate) enum ClusterCommand {
     /// Print the level, and the highest one that all members support.
     Level,
-    /// Keep the level at N while an upgrade is tried, so that older programs can come back; `none` lets it rise again.
+    /// Keep the level at N while an upgrade is tried, so that a downgrade remains possible; `none` lets it rise again.
     PinLevel {
         /// The present level or a higher one, or `none`.
         #[arg(value_name = "N|none", value_parser = parse_pin)]
@@ -435,10 +435,10 @@ pub(crate) struct Write {
     /// Any bytes, at most 1 MiB. Left out, or `-`: all of standard input, nothing added or removed.
     #[arg(allow_hyphen_values = true, conflicts_with = "file")]
     pub(crate) value: Option<OsString>,
-    /// The value is the content of FILE.
+    /// Read the value from FILE.
     #[arg(long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// The value is VALUE itself, even if that is `-`.
+    /// Store VALUE literally, even if it is `-`.
     #[arg(long, requires = "value", conflicts_with = "file")]
     pub(crate) literal: bool,
 }
@@ -454,10 +454,10 @@ pub(crate) struct DeleteArgs {
     /// Any bytes, at most 64 KiB.
     #[arg(required_unless_present_any = ["prefix", "all"])]
     pub(crate) key: Option<OsString>,
-    /// All keys that begin so, as they are at one point in time, however many. Prints how many.
+    /// Delete all keys with this prefix atomically, and print their number.
     #[arg(long, value_name = "PREFIX", allow_hyphen_values = true, conflicts_with = "key")]
     pub(crate) prefix: Option<OsString>,
-    /// All keys, or all of the namespace.
+    /// Delete all keys, or all keys of the namespace.
     #[arg(long, conflicts_with_all = ["key", "prefix"])]
     pub(crate) all: bool,
     /// Print how many keys there are, and delete none.
@@ -504,21 +504,21 @@ pub(crate) fn one_word(time: Duration) -> String {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Expected {
-    /// KEY holds exactly this.
+    /// Write only if KEY has exactly this value.
     #[arg(long, value_name = "OLD", allow_hyphen_values = true)]
     pub(crate) expect: Option<OsString>,
-    /// KEY is at this version: `get -o json` tells.
+    /// Write only if KEY is at this version, which `get -o json` prints.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) version: Option<u64>,
-    /// There is no such key.
+    /// Write only if KEY does not exist.
     #[arg(long)]
     pub(crate) absent: bool,
 }
 
-/// The keys that are meant.
+/// A range of keys.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RangeArgs {
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     pub(crate) prefix: Option<OsString>,
     /// Only keys from this one on.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
@@ -535,10 +535,10 @@ pub(crate) struct RangeArgs {
 pub(crate) struct ScanArgs {
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// At most so many.
+    /// Print at most this many keys.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
-    /// Do not wait: any node says what it has, possibly old, and how old on standard error.
+    /// Read from any node without waiting for a majority. The data may be stale; its age is printed on standard error.
     #[arg(long)]
     pub(crate) stale: bool,
 }
@@ -547,26 +547,26 @@ pub(crate) struct ScanArgs {
 pub(crate) struct WatchArgs {
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// All changes after this position, where an earlier watch has ended. Exits 7 if no node keeps them any more [default: from now on].
+    /// Start after this position, for example where an earlier watch has ended. Exits 7 if no node keeps these changes any more [default: from now on].
     #[arg(long, value_name = "POSITION")]
     pub(crate) since: Option<u64>,
-    /// First the keys that exist, then every change after that. With --since: only if the changes since then are no longer kept.
+    /// Print the existing keys first, then every later change. With --since: only if the changes since then are no longer kept.
     #[arg(long)]
     pub(crate) with_state: bool,
-    /// End after so many changes. Those of one transaction are not separated.
+    /// Exit after this many changes. Those of one transaction are not separated.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     /// Run COMMAND in a shell for each change, instead of printing it: KV_EVENT, KV_KEY, KV_VERSION and KV_POSITION are set, and the value is its
     /// standard input.
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<OsString>,
-    /// Keep DIR equal to the keys that begin with PREFIX: a file for each, named by the rest of the key. Then COMMAND runs once for changes that came
-    /// together, and after the start.
+    /// Keep DIR equal to the keys that begin with PREFIX: a file for each, named by the rest of the key. COMMAND then runs after the start, and once for each
+    /// group of changes.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "to", "keys_only", "since", "with_state"])]
     pub(crate) into: Option<PathBuf>,
 }
 
-/// How results look.
+/// The output format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Mode {
     /// Aligned, for people.

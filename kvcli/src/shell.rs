@@ -27,7 +27,7 @@ use crate::settings::Settings;
 use crate::shared_clerk::SharedClerk;
 
 const HELP: &str = "In this shell:
-  help [COMMAND]   what a command does, and its options
+  help [COMMAND]   describe a command and its options
   exit, quit       leave it (also: Ctrl-D)";
 
 struct Shell<'a> {

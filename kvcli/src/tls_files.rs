@@ -14,10 +14,10 @@ pub(crate) struct TlsArgs {
     /// Use TLS. FILE has the certificate and key of this client, and the certificate of the CA: `kvnode certs` makes it [env: KVCLI_TLS].
     #[arg(long, value_name = "FILE")]
     pub(crate) tls: Option<String>,
-    /// The same in three files: the CA. The certificate of each node must be from it, and name the host [env: KVCLI_TLS_CA].
+    /// Instead of --tls: the certificate of the CA. Each node must have a certificate from it that names the host [env: KVCLI_TLS_CA].
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_ca: Option<String>,
-    /// The certificate that the nodes want to see, unless there is a token [env: KVCLI_TLS_CERT].
+    /// The certificate of this client, which nodes require unless it has a token [env: KVCLI_TLS_CERT].
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<String>,
     /// The private key of --tls-cert [env: KVCLI_TLS_KEY].

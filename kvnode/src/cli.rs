@@ -20,7 +20,7 @@ kvnode: a replica of a replicated key/value store.
                        kvnode run  --data-dir D1
                        ... and the same with n2 and n3, each with its own directory
   talk to them:        kvcli --endpoints HOST:7117 put hello world
-  look into one:       kvnode dump D1
+  inspect one:         kvnode dump D1
 
 Options of each command: kvnode help COMMAND
 ";
@@ -38,9 +38,9 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Make DIR a node of a new cluster, or with --join a new member of a running one. The same arguments again change nothing
+    /// Make DIR a node of a new cluster, or with --join a new member of a running one. Repeating the command changes nothing
     Init(InitArgs),
-    /// Run the node that lives in DIR until SIGTERM or SIGINT
+    /// Run the node whose data is in DIR until SIGTERM or SIGINT
     Run(Box<RunArgs>),
     /// Check or show the settings of `kvnode run`
     #[command(subcommand)]
@@ -55,7 +55,7 @@ pub(crate) enum Command {
     Recover(RecoverArgs),
     /// Make an empty DIR the first member of a new cluster that has all keys of a backup. `kvcli backup` makes one
     Restore(RestoreArgs),
-    /// Print what lies in DIR: identity, segments, batches, entries. Read-only; damage is named, exit 65
+    /// Print the content of DIR: identity, segments, batches, entries. Changes nothing. Reports damage and exits 65
     Dump(DumpArgs),
 }
 
@@ -70,7 +70,7 @@ pub(crate) enum ConfigCommand {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum CertsCommand {
-    /// Make the CA of a cluster. Again it keeps the CA
+    /// Create the CA of a cluster. An existing CA is kept
     Init {
         /// Also make the certificates of these nodes and of a client `admin`: the list of `kvnode init --cluster`
         #[arg(long, value_name = "n1=HOST:PORT,...", env = "KVNODE_CLUSTER", value_parser = parse_cluster)]
@@ -78,7 +78,7 @@ pub(crate) enum CertsCommand {
         #[command(flatten)]
         args: CertsArgs,
     },
-    /// Make the certificate of a node. Again it renews the certificate, and keeps the key
+    /// Create the certificate of a node, or renew it with the same key
     Node {
         /// The member, as in `kvnode init --name`
         #[arg(value_parser = parse_name)]
@@ -88,7 +88,7 @@ pub(crate) enum CertsCommand {
         #[command(flatten)]
         args: CertsArgs,
     },
-    /// Make the certificate of a client. Again it renews the certificate, and keeps the key
+    /// Create the certificate of a client, or renew it with the same key
     Client {
         /// A name for the client
         #[arg(value_parser = parse_name)]
@@ -100,14 +100,14 @@ pub(crate) enum CertsCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct CertsArgs {
-    /// Where the CA, its key, and all that it signs are kept
+    /// The directory for the CA, its key, and all certificates
     #[arg(long, value_name = "DIR", env = "KVNODE_CERTS_DIR", default_value = "certs")]
     pub(crate) certs_dir: PathBuf,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct InitArgs {
-    /// Where the node keeps everything
+    /// The data directory of the node
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
     /// Which of the members this directory belongs to
@@ -119,13 +119,13 @@ pub(crate) struct InitArgs {
     /// Join a running cluster: the address of any member. First add the new member: kvcli member add NAME=HOST:PORT
     #[arg(long, value_name = "HOST:PORT,...", env = "KVNODE_JOIN", value_delimiter = ',', conflicts_with_all = ["cluster", "cluster_token"])]
     pub(crate) join: Vec<Address>,
-    /// Tells apart clusters of the same members: nodes of different tokens refuse each other
+    /// Distinguishes clusters with the same members: nodes with different tokens refuse each other
     #[arg(long, value_name = "TOKEN", env = "KVNODE_CLUSTER_TOKEN", default_value = "", hide_default_value = true)]
     pub(crate) cluster_token: String,
-    /// The token of the first user, `admin`. A missing FILE is made. Give the same token to all nodes: from the start on, only users are let in
+    /// The token of the first user, `admin`. FILE is created if it is missing. Give the same token to all nodes: the cluster then admits only users, from the start
     #[arg(long, value_name = "FILE", env = "KVNODE_ADMIN_TOKEN_FILE", conflicts_with = "join")]
     pub(crate) admin_token_file: Option<PathBuf>,
-    /// For --join: the members want to see the certificate of this node
+    /// For --join: the members require the certificate of this node
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
 }
@@ -152,16 +152,16 @@ pub(crate) struct AddressArgs {
     /// Where peers connect [default: this node's address in `init --cluster`]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_PEER")]
     pub(crate) listen_peer: Option<Address>,
-    /// Where to serve HTTP, for example 127.0.0.1:7317: keys, /metrics, /livez and /readyz. Without TLS, everyone who can connect can write [default: nowhere]
+    /// Where to serve HTTP, for example 127.0.0.1:7317: keys, /metrics, /livez and /readyz. Without TLS, anyone who can connect can write [default: nowhere]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_HTTP")]
     pub(crate) listen_http: Option<Address>,
-    /// What clients are told to connect to [default: --listen-client]
+    /// The address that is announced to clients [default: --listen-client]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_CLIENT")]
     pub(crate) advertise_client: Option<Address>,
-    /// What peers are told to connect to [default: --listen-peer]
+    /// The address that is announced to peers [default: --listen-peer]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_PEER")]
     pub(crate) advertise_peer: Option<Address>,
-    /// Where clients of HTTP are sent if this node leads [default: --listen-http]
+    /// The address to which HTTP clients are redirected while this node leads [default: --listen-http]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_HTTP")]
     pub(crate) advertise_http: Option<Address>,
     /// Where another member can be reached now, for a start after all members have moved to new addresses. May be repeated
@@ -175,7 +175,7 @@ pub(crate) struct TlsArgs {
     /// Use TLS for all connections. FILE has the certificate and key of this node, and the certificate of the CA: `kvnode certs` makes it.
     #[arg(long, value_name = "FILE", env = "KVNODE_TLS")]
     pub(crate) tls: Option<PathBuf>,
-    /// The same in three files: the certificate, which must name the node
+    /// Instead of --tls: the certificate, which must name the node
     #[arg(long, value_name = "FILE", env = "KVNODE_TLS_CERT")]
     pub(crate) tls_cert: Option<PathBuf>,
     /// The private key of --tls-cert
@@ -194,13 +194,14 @@ pub(crate) struct Tuning {
     /// Accept connections from other machines without TLS. With --tls, both kinds are accepted: to move a running cluster to TLS
     #[arg(long, env = "KVNODE_INSECURE")]
     pub(crate) insecure: bool,
-    /// The unit of time
+    /// The length of a tick, the unit of the heartbeat interval and the election timeout
     #[arg(long, value_name = "TIME", env = "KVNODE_TICK", default_value = "10ms", value_parser = parse_tick)]
     pub(crate) tick: Duration,
-    /// A leader speaks up this often
+    /// The interval between the heartbeats of a leader
     #[arg(long, value_name = "N", env = "KVNODE_HEARTBEAT_TICKS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) heartbeat_ticks: u32,
-    /// A follower that hears nothing for this long, or up to twice as long, asks for an election. At least three round trips between the nodes; all other time-outs between them follow
+    /// The election timeout: a follower that receives nothing for this long, or up to twice as long, starts an election. At least three round trips between the
+    /// nodes; all other time-outs between them follow
     #[arg(long, value_name = "N", env = "KVNODE_ELECTION_TICKS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(2..=10_000))]
     pub(crate) election_ticks: u32,
     /// Take a snapshot when the log above the last one is longer than this; -1: never [default: the larger of 64MiB and the last snapshot, or 200,000 entries]
@@ -209,13 +210,14 @@ pub(crate) struct Tuning {
     /// Take a snapshot when the log above the last one has this many entries, too: for tests
     #[arg(long, value_name = "N", env = "KVNODE_MAX_LOG_ENTRIES", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max_log_entries: Option<u64>,
-    /// Answer "busy: full" to a write with which keys and values would take more than this; reads and deletes go on [default: a quarter of the memory that this process may use]
+    /// Answer "busy: full" to a write that would take keys and values above this size; reads and deletes still work [default: a quarter of the memory that this
+    /// process may use]
     #[arg(long, value_name = "SIZE", env = "KVNODE_MAX_DATA_BYTES", value_parser = parse_size)]
     pub(crate) max_data_bytes: Option<u64>,
     /// Append a JSON line to FILE for every client's write that this node applies: index, term, session, seq, outcome. Not synced; it only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
     pub(crate) apply_trace: Option<PathBuf>,
-    /// Append a JSON line to FILE for every change that a client of this node makes: who, from where, what key, position, outcome. It only grows
+    /// Append a JSON line to FILE for every change that a client of this node makes: user, address, key, position, outcome. It only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_AUDIT_LOG")]
     pub(crate) audit_log: Option<PathBuf>,
     #[command(flatten)]
@@ -241,7 +243,7 @@ pub(crate) enum LogFormat {
 
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// Keep the data here; without it, it is gone at the end
+    /// Keep the data here; by default it is deleted on exit
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Where clients connect; port 0: any free one
@@ -262,17 +264,17 @@ pub(crate) struct RecoverArgs {
     /// Make DIR the only member of a new cluster, with this name and address for nodes. The members of the old cluster cannot join it again
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
     pub(crate) new_cluster: Option<(String, Address)>,
-    /// Append to FILE what the new cluster applies of the old log, as `kvnode run --apply-trace` does
+    /// Append to FILE the writes of the old log that the new cluster applies, as `kvnode run --apply-trace` does
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
     pub(crate) apply_trace: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// What `kvcli backup FILE` has written
+    /// The file that `kvcli backup` has written
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: PathBuf,
-    /// Where the node will keep everything; empty, or not there yet
+    /// The data directory of the new node; it must be empty or not exist yet
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
     /// The member's name, and its address for nodes. Other members are added later: kvcli member add

@@ -132,7 +132,7 @@ impl<D: Disk> Node<D> {
             (labels, now_us.saturating_sub(at_us) / 1_000_000)
         });
         metrics.gauges("last_won_election_age_seconds", "Time since this node last became leader", won.into_iter());
-        metrics.counter("leader_changes", "How often this node has got a new leader, which may be itself", counters.leader_changes);
+        metrics.counter("leader_changes", "How often this node has seen a new leader, which may be itself", counters.leader_changes);
 
         // The disk.
         metrics.0.register("sync_seconds", "Time of each sync of the log", Histogram(counters.syncs, 1e-6));

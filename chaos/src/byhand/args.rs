@@ -39,7 +39,7 @@ pub(crate) enum Command {
     Status(StatusArgs),
     /// Heal everything and stop the cluster. Data and logs stay in DIR.
     Down(DirArgs),
-    /// Remove what a killed `chaos` has left: processes, and files that a fault had moved or changed.
+    /// Clean up after a killed `chaos`: processes, and files that a fault had moved or changed.
     Clean(CleanArgs),
     /// Commands that `chaos` uses to start itself.
     #[command(hide = true, subcommand)]

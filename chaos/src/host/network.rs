@@ -25,7 +25,7 @@ const INTERFACE: &str = "kv0";
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Backend {
-    /// We switch every packet (TUN devices): every fault there is.
+    /// `chaos` switches every packet (TUN devices): supports all faults.
     Tun,
     /// The kernel switches (a bridge), iptables drops and refuses: no delay, jitter, duplication, reordering, rate.
     Iptables,

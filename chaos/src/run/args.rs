@@ -37,7 +37,7 @@ pub(crate) struct RunArgs {
     /// The kvnode program [default: the one in the directory of chaos, or in PATH]
     #[arg(long)]
     pub(crate) kvnode: Option<PathBuf>,
-    /// Another version of kvnode: each node changes between the two whenever it starts again, and the level is pinned
+    /// Another version of kvnode: each node switches between the two at every restart, and the level is pinned
     #[arg(long, value_name = "KVNODE")]
     pub(crate) other_kvnode: Option<PathBuf>,
 }

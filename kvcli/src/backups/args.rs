@@ -19,7 +19,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BackupCommand {
-    /// Read a backup, and print what it has. Exits 1 if it is damaged or incomplete. Needs no cluster.
+    /// Check a backup, and print a summary. Exits 1 if it is damaged or incomplete. Needs no cluster.
     Verify {
         /// The backup.
         file: PathBuf,

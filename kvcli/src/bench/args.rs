@@ -4,10 +4,10 @@ use wire::limits::{SESSION_WINDOW, VALUE_LEN_MAX};
 /// The options of `kvcli bench`.
 #[derive(Clone, PartialEq, Eq, Debug, clap::Args)]
 pub(crate) struct BenchArgs {
-    /// What every client does.
+    /// The operation that every client runs.
     #[arg(long, value_enum, default_value_t = BenchOp::Put)]
     pub op: BenchOp,
-    /// Clients, each with a connection and a session of its own.
+    /// The number of clients, each with its own connection and session.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub clients: u32,
     /// Calls that each client keeps in flight.
@@ -16,30 +16,30 @@ pub(crate) struct BenchArgs {
     /// Size of a value, or of what an append adds: 256, 64KiB.
     #[arg(long, value_name = "SIZE", default_value = "256", value_parser = parse_size)]
     pub value_size: usize,
-    /// Keys, `bench/0000000000` and so on, each as likely as any other.
+    /// The number of keys, `bench/0000000000` and so on. They are chosen uniformly at random.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=9_999_999_999))]
     pub keys: u64,
-    /// Measured for so long.
+    /// The duration of the measurement, in seconds.
     #[arg(long, value_name = "S", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=86_400))]
     pub seconds: u32,
-    /// Not measured before.
+    /// The warm-up time before the measurement, in seconds.
     #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u32).range(0..=86_400))]
     pub warmup: u32,
-    /// Others that watch all keys meanwhile, on a thread of their own.
+    /// Additional clients that watch all keys, on a separate thread.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
     pub watchers: u32,
-    /// Others that read keys through a cache meanwhile, each on a thread of its own.
+    /// Additional clients that read keys through a cache, each on its own thread.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub caches: u32,
-    /// Somebody kills leaders meanwhile: what fails is tried again, what is unknown is settled, and only what cannot be is an error.
+    /// For runs in which leaders are killed: retry failed calls and settle unknown ones. Only calls that cannot be settled are errors.
     #[arg(long)]
     pub failover: bool,
-    /// As `-o json`.
+    /// The same as `-o json`.
     #[arg(long)]
     pub json: bool,
 }
 
-/// What a client does.
+/// The operation of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum BenchOp {
     /// Write.
@@ -48,7 +48,7 @@ pub(crate) enum BenchOp {
     Get,
     /// Add to the end of values that are emptied first.
     Append,
-    /// Write or read, as likely one as the other.
+    /// Write or read, with equal probability.
     Mixed,
     /// Write two keys at once if both exist.
     Txn,

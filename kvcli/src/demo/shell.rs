@@ -34,7 +34,7 @@ impl Controls<'_> {
   \status          the nodes: address, pid, role
   \kill NAME       SIGKILL to a node; NAME may be `leader`
   \restart NAME    start it again, on the same data
-  \pause NAME      SIGSTOP: it keeps its connections and says nothing
+  \pause NAME      SIGSTOP: it keeps its connections, but does not answer
   \resume NAME     SIGCONT";
 
     /// For completion.

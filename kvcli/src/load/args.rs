@@ -10,16 +10,16 @@ use text::words::quote;
 pub(crate) struct LoadArgs {
     /// Left out, or `-`: standard input.
     pub(crate) file: Option<PathBuf>,
-    /// Begin with this line: where an earlier load ended, as it said. If it said `finish safely with`, with its token, too.
+    /// Start at this line, as printed by an earlier load. If that load printed `finish safely with`, pass its token, too.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from_line: u64,
     /// FILE is CSV with a header. The columns of these names have the keys and the values.
     #[arg(long, value_name = "KEY,VALUE", value_parser = parse_columns, conflicts_with = "etcd")]
     pub(crate) csv: Option<(String, String)>,
-    /// FILE is what `etcdctl get --prefix '' -w json` prints.
+    /// FILE is the output of `etcdctl get --prefix '' -w json`.
     #[arg(long, conflicts_with = "redis")]
     pub(crate) etcd: bool,
-    /// FILE is what `redis-cli --csv` prints for a list of keys and values: a key, its value, the next key, and so on.
+    /// FILE is the output of `redis-cli --csv` for a list of keys and values: a key, its value, the next key, and so on.
     #[arg(long, conflicts_with = "csv")]
     pub(crate) redis: bool,
 }

@@ -17,27 +17,27 @@ pub(crate) struct UserArgs {
 pub(crate) enum UserCommand {
     /// List the users with their roles.
     List,
-    /// Add a user, who may do nothing yet.
+    /// Add a user without roles.
     Add {
-        /// As in its certificate, if it has one.
+        /// The name of the user, as in its certificate if it has one.
         #[arg(value_parser = parse_name)]
         name: String,
     },
-    /// Remove a user. What it has under way is refused, too.
+    /// Remove a user. Its requests in progress are refused, too.
     Remove {
         /// The user.
         name: String,
     },
-    /// Make a new token for a user, and print it. The one before is not valid any more.
+    /// Make a new token for a user, and print it. The previous token becomes invalid.
     Token {
         /// The user.
         name: String,
-        /// Write it there, so that only you can read it.
+        /// Write the token to this file, which only you can read.
         file: Option<PathBuf>,
     },
     /// Give a user a role for all keys that begin with PREFIX.
     Grant(RoleArgs),
-    /// Take a role from a user, as it was granted.
+    /// Revoke a role from a user. Role and prefix must be the same as in the grant.
     Revoke(RoleArgs),
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct RoleArgs {
     pub(crate) name: String,
     /// Each role includes the ones before it. An admin can give roles for these keys; with --all also change users, members and the level.
     pub(crate) role: RoleName,
-    /// The beginning of the keys.
+    /// The prefix of the keys.
     #[arg(value_parser = OsStringValueParser::new().try_map(parse_prefix))]
     pub(crate) prefix: Option<OsString>,
     /// For all keys.

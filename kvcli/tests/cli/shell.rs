@@ -96,7 +96,7 @@ fn options_of_the_shell_apply_to_every_line_without_its_own() {
 fn help_is_printed_and_the_script_continues() {
     let node = Fake::new(Manner::Serves);
     let ran = script(&node, "help\nhelp append\nget --help\nput k v\nexit\nput after v\n").expect(0);
-    assert!(ran.text().contains("Exit codes:") && ran.text().contains("Add VALUE to the end"), "{ran:?}");
+    assert!(ran.text().contains("Exit codes:") && ran.text().contains("Append VALUE to the value"), "{ran:?}");
     assert_eq!((node.value(b"k"), node.value(b"after")), (Some(b"v".to_vec()), None));
 }
 

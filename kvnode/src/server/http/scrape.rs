@@ -39,11 +39,11 @@ impl Server {
         let until_s = self.node.certificate_until_s.map(|until_s| (Vec::new(), until_s));
         metrics.gauges(
             "certificate_expiry_timestamp_seconds",
-            "Until when others accept the certificate of this node, since 1970; 0: they refuse it",
+            "When the certificate of this node expires, in seconds since 1970; 0: others refuse it already",
             until_s.into_iter(),
         );
         let lost = self.network.audit.as_ref().map(|audit| (Vec::new(), audit.lost));
-        metrics.counters("audit_lost_lines", "Lines that --audit-log lacks, because the disk took none", lost.into_iter());
+        metrics.counters("audit_lost_lines", "Lines dropped from --audit-log because the disk was slow or full", lost.into_iter());
         let [received, sent] = self.network.client_bytes;
         metrics.counters(
             "client_bytes",
