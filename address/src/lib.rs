@@ -120,7 +120,7 @@ impl FromStr for Address {
 fn parse(text: &str, default_port: Option<u16>) -> Result<Address, AddressError> {
     let example = default_port.unwrap_or(7217);
     let bad = |why: &str| {
-        Err(AddressError(format!("{text:?} is no address: {why}; write HOST:PORT, as in 10.0.0.1:{example} or [::1]:{example}")))
+        Err(AddressError(format!("{text:?} is not an address: {why}; write HOST:PORT, as in 10.0.0.1:{example} or [::1]:{example}")))
     };
     if text.len() > ADDRESS_LEN_MAX {
         return bad("it is too long");
@@ -163,7 +163,7 @@ fn parse(text: &str, default_port: Option<u16>) -> Result<Address, AddressError>
         Ok(Some(0)) if default_port.is_some() => bad("nothing listens on port 0"),
         Ok(Some(port)) => Ok(Address { host, port }),
         Ok(None) => bad("the port is missing"),
-        Err(()) => bad("the port is no number from 0 to 65535"),
+        Err(()) => bad("the port is not a number from 0 to 65535"),
     }
 }
 
@@ -177,7 +177,7 @@ fn parse_ipv6(text: &str) -> Result<Host, &'static str> {
             Ok(Host::Zoned(ip, zone.to_owned()))
         }
         (Ok(_), Some(_)) => Err("the zone has characters that no interface name has"),
-        (Err(_), _) => Err("the host is no IPv6 address"),
+        (Err(_), _) => Err("the host is not an IPv6 address"),
     }
 }
 
@@ -242,18 +242,18 @@ mod tests {
             ("10.0.0.1", "port is missing"),
             ("[::1]", "port is missing"),
             ("fe80::1%eth0", "port is missing"),
-            ("10.0.0.1:", "no number"),
-            ("10.0.0.1:65536", "no number"),
-            ("10.0.0.1:-1", "no number"),
-            ("a:+1", "no number"),
+            ("10.0.0.1:", "not a number"),
+            ("10.0.0.1:65536", "not a number"),
+            ("10.0.0.1:-1", "not a number"),
+            ("a:+1", "not a number"),
             ("", "host is missing"),
             (":7217", "host is missing"),
             ("::1:7217", "write [::1]:7217"),
             ("1:2:3:4:5:6:7:8:7118", "write [1:2:3:4:5:6:7:8]:7118"),
-            ("[10.0.0.1]:7217", "no IPv6 address"),
-            ("1::2::3:4", "no IPv6 address"),
-            ("http://h:7217", "no IPv6 address"),
-            ("a:1:2", "no IPv6 address"),
+            ("[10.0.0.1]:7217", "not an IPv6 address"),
+            ("1::2::3:4", "not an IPv6 address"),
+            ("http://h:7217", "not an IPv6 address"),
+            ("a:1:2", "not an IPv6 address"),
             ("[::1:7217", "closing bracket is missing"),
             ("[::1]7217", "other than a port"),
             ("[fe80::1%]:7217", "zone after its % is missing"),

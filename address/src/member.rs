@@ -9,14 +9,14 @@ pub fn parse_member(text: &str) -> Result<(String, Address), String> {
     let (name, address) = text.split_once('=').ok_or_else(|| format!("{text:?}: a member is written NAME=HOST:PORT"))?;
     let (name, address) = (parse_name(name)?, address.parse::<Address>().map_err(|error| format!("member {name}: {error}"))?);
     if address.port == 0 || address.is_wildcard() {
-        return Err(format!("member {name}: nobody can connect to {address}"));
+        return Err(format!("member {name}: other nodes cannot connect to {address}"));
     }
     Ok((name, address))
 }
 
 /// Checks the name of a member or a user.
 pub fn parse_name(name: &str) -> Result<String, String> {
-    let bad = |why: &str| Err(format!("{name:?} is no valid name: {why}"));
+    let bad = |why: &str| Err(format!("{name:?} is not a valid name: {why}"));
     if name.is_empty() {
         return bad("it is empty");
     }

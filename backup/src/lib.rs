@@ -68,7 +68,7 @@ pub enum Error {
     NotABackup,
     #[error("its format has version {0}, which this program does not know: use a later one")]
     Version(u32),
-    #[error("it is cut off at offset {offset}")]
+    #[error("it is truncated at offset {offset}")]
     CutOff { offset: u64 },
     /// The offset is that of the chunk.
     #[error("it is damaged at offset {offset}")]

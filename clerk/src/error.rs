@@ -69,7 +69,7 @@ pub enum ClerkError {
         reason: RejectedReason,
     },
     /// In every attempt, other clients changed keys that the transaction had read. Nothing was changed.
-    #[error("not done: other clients were faster, {attempts} times")]
+    #[error("not done: conflicts with other clients in {attempts} attempts")]
     Conflict {
         /// How often it was tried.
         attempts: u32,
@@ -123,8 +123,8 @@ fn last_reasons(endpoints: &[Tried]) -> String {
 
 fn buffer_lost(unknown: bool) -> &'static str {
     match unknown {
-        true => "unknown: what was buffered last may have been written",
-        false => "not done: what was buffered last is lost, since others can write these keys again",
+        true => "unknown: the buffered writes may have been committed",
+        false => "not done: the buffered writes are lost, because the claim has ended or the cluster could not be reached",
     }
 }
 
@@ -152,7 +152,7 @@ fn rejected(reason: RejectedReason) -> String {
             format!("rejected: a lease lasts at least {TTL_MS_MIN} ms, and at most ten years, or {} s for a cache", CACHE_TTL_MS_MAX / 1000)
         }
         RejectedReason::TtlsDiffer => {
-            "rejected: the keys of one transaction have different times: grant a lease for each time first, and name it".into()
+            "rejected: the keys of one transaction have different TTLs: grant a lease for each TTL first, and name it".into()
         }
         RejectedReason::Sequence => "rejected: the session has moved past this call".into(),
     }

@@ -80,13 +80,13 @@ impl fmt::Display for Reason {
             Reason::Replaced => write!(f, "lost its leadership, and the request with it"),
             Reason::Busy(BusyReason::Other) => f.write_str("busy"),
             Reason::Busy(BusyReason::Uncommitted) => write!(f, "busy: too many bytes wait for a majority"),
-            Reason::Busy(BusyReason::Waiting) => write!(f, "busy: too many requests wait"),
-            Reason::Busy(BusyReason::Full) => write!(f, "busy: full: it is at its --max-data-bytes; deletes go on"),
+            Reason::Busy(BusyReason::Waiting) => write!(f, "busy: too many requests are waiting"),
+            Reason::Busy(BusyReason::Full) => write!(f, "busy: full: it is at its --max-data-bytes; deletes still work"),
             Reason::Busy(BusyReason::Changing) => f.write_str("busy: another change of the members is not finished"),
-            Reason::Busy(BusyReason::Unwanted) => f.write_str("busy: others wait for the end of this cache"),
+            Reason::Busy(BusyReason::Unwanted) => f.write_str("busy: writers are waiting for this cache's claim to end"),
             Reason::Busy(BusyReason::Log) => f.write_str("busy: its log waits to be compacted"),
             Reason::Busy(BusyReason::NoSpace) => {
-                write!(f, "busy: disk full, on this node or on too many others; reads go on, writes wait for room")
+                write!(f, "busy: disk full, on this node or on too many others; reads still work, writes need free space")
             }
             Reason::Forming(missing) if missing.is_empty() => write!(f, "the cluster is still forming"),
             Reason::Forming(missing) => write!(f, "the cluster is still forming, never heard of: {}", missing.join(", ")),

@@ -93,7 +93,7 @@ pub enum Damage {
     #[error("a segment with sequence number {0}")]
     OtherSequence(u64),
     /// The file has another length than its header says.
-    #[error("the file is not {expected} bytes long; it differs")]
+    #[error("the file is not {expected} bytes long")]
     Length {
         /// According to the header.
         expected: u64,
@@ -135,7 +135,7 @@ impl Damage {
         match self {
             Damage::Missing | Damage::Hole { .. } => self.to_string(),
             Damage::Batch { next, next_offset, .. } => {
-                format!("{self} at offset {offset}; it was synced, for there is data behind it, at offset {next_offset} of {next}")
+                format!("{self} at offset {offset}; it was synced, because valid data follows it, at offset {next_offset} of {next}")
             }
             Damage::Empty => format!("{self} at offset {offset}; a later segment proves that there was one"),
             _ => format!("{self} at offset {offset}"),
@@ -152,7 +152,7 @@ pub enum BatchDamage {
     #[error("bad batch body")]
     Body,
     /// Bytes after the last batch, where there should be zeros.
-    #[error("bytes that are no batch")]
+    #[error("bytes that are not a batch")]
     Garbage,
 }
 
@@ -203,6 +203,6 @@ pub enum StoreError {
         len: u64,
     },
     /// An earlier call has failed.
-    #[error("the log was given up after an earlier failure")]
+    #[error("the log is unusable after an earlier failure")]
     Poisoned,
 }

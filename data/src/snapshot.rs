@@ -103,7 +103,7 @@ pub enum SnapshotFault {
     #[error("the snapshot is cut off")]
     Truncated,
     /// There are bytes after the last chunk.
-    #[error("bytes behind the end of the snapshot")]
+    #[error("bytes after the end of the snapshot")]
     TrailingBytes,
 }
 

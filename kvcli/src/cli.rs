@@ -663,9 +663,9 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, String> {
 /// For example `300ms`, `5s`, `1m 30s`.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
-        Ok(timeout) if timeout.is_zero() => Err(format!("{text:?} is no time to wait (expected 300ms, 5s, 1m)")),
+        Ok(timeout) if timeout.is_zero() => Err(format!("{text:?} is not a valid timeout (expected 300ms, 5s, 1m)")),
         Ok(timeout) => Ok(timeout),
-        Err(_) => Err(format!("{text:?} is no time (expected 300ms, 5s, 1m)")),
+        Err(_) => Err(format!("{text:?} is not a duration (expected 300ms, 5s, 1m)")),
     }
 }
 

@@ -79,7 +79,7 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
             finding: "no majority follows a leader: writes and reads wait".to_owned(),
             next: vec![
                 "start the members that do not answer".to_owned(),
-                "if most machines are lost for good, on one that is left: kvnode recover --data-dir DIR".to_owned(),
+                "if most machines are permanently lost, run on a surviving one: kvnode recover --data-dir DIR".to_owned(),
             ],
         });
     }
@@ -116,11 +116,11 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
             [start, check].into_iter().chain(replace).collect()
         }
         Problem::NotMember => vec!["stop it, and delete its data directory".to_owned()],
-        Problem::Refused(_) => vec![format!("give its place to an empty directory: {replace}")],
+        Problem::Refused(_) => vec![format!("replace it with a new, empty member: {replace}")],
         Problem::NoLeader | Problem::OtherLeader => {
             vec!["see whether it and the others reach each other at their peer addresses: kvcli member list".to_owned()]
         }
-        Problem::DiskFull => vec!["make room on the disk with its data; it goes on by itself: df DIR".to_owned()],
+        Problem::DiskFull => vec!["free space on the disk with its data; the node resumes automatically: df DIR".to_owned()],
     };
     Some(Finding { member: Some(name.to_owned()), finding: problem.to_string(), next })
 }
@@ -145,7 +145,7 @@ fn disk_and_memory(node: &NodeStatus, leads: bool) -> Vec<Finding> {
     let needed = used.max(LOG_BYTES).saturating_mul(ROOM_FOR_SNAPSHOTS);
     if let Some(free) = node.setup.and_then(|setup| setup.disk_free_bytes).filter(|free| *free < needed && !node.disk_full) {
         let finding = format!("its disk is nearly full: {} are free, and snapshots may need {}", size(free), size(needed));
-        findings.push(Finding::of(&node.name, finding, &["make room on the disk with its data: df DIR"]));
+        findings.push(Finding::of(&node.name, finding, &["free space on the disk with its data: df DIR"]));
     }
     if let Some(max) = node.max_data_bytes.filter(|max| max / 5 * 4 < used) {
         let finding = format!("keys and values take {} of {}; beyond that it refuses writes", size(used), size(max));
@@ -186,7 +186,7 @@ fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
     let supported = nodes.iter().map(|node| node.level_max).min().unwrap_or_default();
     if let Some(level) = level.filter(|level| level.pinned.is_some_and(|pinned| pinned < supported)) {
         let found = format!("level {}, and all support {supported}", level.level);
-        add("the cluster is pinned at an old level", found, "if no older version has to come back: kvcli cluster pin-level none");
+        add("the cluster is pinned at an old level", found, "if no downgrade is planned: kvcli cluster pin-level none");
     }
     findings
 }

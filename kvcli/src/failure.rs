@@ -178,13 +178,13 @@ fn lines_done(done: u64) -> String {
 fn what_became(error: &ClerkError) -> String {
     match error {
         ClerkError::NotDone { .. } => "not done, safe to retry".into(),
-        ClerkError::ScanLost { .. } => "not done: the node that kept the scan's point in time does not go on; safe to retry".into(),
+        ClerkError::ScanLost { .. } => "not done: the node that served the scan cannot continue it; safe to retry".into(),
         ClerkError::Unknown { resume: Some(_), .. } => "unknown: the write may have happened, or may yet".into(),
         ClerkError::Unknown { resume: None, .. } => {
             "unknown: the write may have happened, and the cluster has forgotten its session: look at the key".into()
         }
         ClerkError::Refused { message, resume, .. } => {
-            let token = if resume.is_some() { " (the token stays good, at its own cluster)" } else { "" };
+            let token = if resume.is_some() { " (the token is still valid at its own cluster)" } else { "" };
             format!("refused: {}{token}", escape(message.as_bytes())) // the text comes from a node
         }
         ClerkError::Declined { message } | ClerkError::Denied { message } => escape(message.as_bytes()), // the text comes from a node

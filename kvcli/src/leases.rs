@@ -96,7 +96,7 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
 
 fn list(settings: &Settings) -> Result<(), Failure> {
     if settings.resume.is_some() {
-        return Err(Failure::Usage("--resume is no option of lease list, which writes nothing".to_owned()));
+        return Err(Failure::Usage("--resume is not an option of lease list, which writes nothing".to_owned()));
     }
     let leases = clerk(settings)?.leases().map_err(plainly)?;
     let shown: Vec<Listed> = leases.iter().map(Listed::new).collect();

@@ -205,7 +205,7 @@ impl Load<'_> {
                 self.end = Some(Err(Failure::Usage(error.to_string())));
             }
             Some(ReaderMessage::Failed(error)) => {
-                self.end = Some(Err(Failure::Local(anyhow::Error::new(error).context("cannot read on"))));
+                self.end = Some(Err(Failure::Local(anyhow::Error::new(error).context("cannot read the rest of the input"))));
             }
             Some(ReaderMessage::End(lines)) => {
                 let first = self.outcomes.first;

@@ -36,7 +36,7 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     }
     if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
         // Perhaps a variable is empty. Without the two dashes it would hold the lock until Ctrl-C.
-        return Err(Failure::Usage("there is no command behind --".to_owned()));
+        return Err(Failure::Usage("there is no command after --".to_owned()));
     }
     let name = settings.namespace.stored_key(name).map_err(|reason| plainly(ClerkError::Rejected { reason }))?;
     let began = Instant::now();
@@ -82,9 +82,7 @@ fn held(
     let left = lock.left();
     match clerk.unlock(lock) {
         Ok(true) => {}
-        Err(_) if !left.is_zero() => {
-            output::warn(settings.mode, &format!("no node answers: others can have the lock in {}", shown_time(left)))
-        }
+        Err(_) if !left.is_zero() => output::warn(settings.mode, &format!("no node answers: the lock expires in {}", shown_time(left))),
         _ => output::warn(settings.mode, "the lock had ended before the command did"),
     }
     result

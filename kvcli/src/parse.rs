@@ -21,7 +21,7 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
         && let Some(option) = cli.global.given().find(|option| !cli::uses(cli.command.name(), option))
     {
         let name = cli.command.name();
-        return Err(refuse(&format!("--{option} is no option of {name}; see: kvcli {name} --help")));
+        return Err(refuse(&format!("--{option} is not an option of {name}; see: kvcli {name} --help")));
     }
     match &parsed {
         Ok(cli) if cli.command.write().is_some_and(|write| write.value.is_none()) => {
@@ -71,7 +71,7 @@ fn command_with_operand(words: &[OsString]) -> Option<String> {
 fn in_place_of_value(words: &[OsString], name: &str) -> clap::Error {
     let (shown, value) = (text::words::join(words.iter().map(OsString::as_os_str)), quote(words.join(OsStr::new(" ")).as_bytes()));
     refuse(&format!(
-        "`{shown}` stands in the place of VALUE, and VALUE is missing\n  \
+        "`{shown}` is in the place of VALUE, and VALUE is missing\n  \
          to store it:        kvcli {name} ... -- KEY {value}\n  \
          as an option:       write it before KEY"
     ))
@@ -79,9 +79,9 @@ fn in_place_of_value(words: &[OsString], name: &str) -> clap::Error {
 
 fn help_beside_operand(name: &str) -> clap::Error {
     refuse(&format!(
-        "`--help` beside other arguments of {name}: nothing was done\n  \
+        "`--help` together with other arguments of {name}: nothing was done\n  \
          for the help:       kvcli {name} --help\n  \
-         as a key or value:  write it behind `--`"
+         as a key or value:  write it after `--`"
     ))
 }
 
@@ -127,7 +127,7 @@ mod tests {
                 Ok(_) => assert_eq!(word, "", "{line}"),
                 Err(error) => {
                     let text = error.to_string();
-                    assert!(!word.is_empty() && text.contains(&format!("`{word}` stands in the place of VALUE")), "{line}: {text}");
+                    assert!(!word.is_empty() && text.contains(&format!("`{word}` is in the place of VALUE")), "{line}: {text}");
                 }
             }
         }
@@ -150,7 +150,7 @@ mod tests {
             assert_eq!(help.contains("--resume <TOKEN>"), is_write, "{command}");
             for (option, value) in options {
                 let said = parse_line(&format!("{option} {value} {command}")).err().map(|error| error.to_string()).unwrap_or_default();
-                let is_refused = said.contains("is no option of") || said.contains("unexpected argument");
+                let is_refused = said.contains("is not an option of") || said.contains("unexpected argument");
                 assert_eq!(is_refused, !help.contains(&format!("{option} <")), "{option} {command}: {said}");
             }
         }
@@ -189,7 +189,7 @@ mod tests {
             ["put k -h", "put k --help", "put -h v", "put k v -h", "cas k -h --absent", "cas k -h", "delete k -h", "get k -h", "load f -h"]
         {
             let error = parse_line(line).unwrap_err();
-            assert!(error.use_stderr() && error.to_string().contains("--help` beside other arguments of"), "{line}: {error}");
+            assert!(error.use_stderr() && error.to_string().contains("--help` together with other arguments of"), "{line}: {error}");
         }
     }
 }

@@ -81,8 +81,8 @@ fn check_resume(token: Option<&Token>, command: &Command) -> Result<(), Failure>
     let is_load = matches!(command, Command::Load(_));
     let refuse = |why: String| Err(Failure::Usage(format!("--resume: {why}")));
     match token.map(|token| token.purpose) {
-        Some(Purpose::Write) if is_load => refuse("this token settles one write, and lets no load go on".into()),
-        Some(Purpose::Load) if !is_load => refuse(format!("this token lets a load go on, and settles no {}", command.name())),
+        Some(Purpose::Write) if is_load => refuse("this token settles one write, and cannot continue a load".into()),
+        Some(Purpose::Load) if !is_load => refuse(format!("this token continues a load, and cannot settle this {}", command.name())),
         _ => Ok(()),
     }
 }
@@ -117,7 +117,7 @@ fn given(
 }
 
 fn unknown_mode(text: &str) -> String {
-    format!("{text:?} is no output mode (expected table, plain, raw, json or jsonl)")
+    format!("{text:?} is not an output mode (expected table, plain, raw, json or jsonl)")
 }
 
 fn default_mode(command: &Command, on_terminal: bool) -> Mode {
@@ -253,9 +253,10 @@ mod tests {
         let resume = |token: &str, command: &[&str]| settings(&[command, &["--resume", token]].concat(), &[]);
         assert_eq!(resume(&write, &["put", "k", "v"]).unwrap().resume, Some(write.parse().unwrap()));
         assert_eq!(resume(&load, &["load", "f"]).unwrap().resume, Some(load.parse().unwrap()));
-        for (token, command, why) in
-            [(&write, &["load", "f"][..], "settles one write"), (&load, &["append", "k", "v"], "lets a load go on, and settles no append")]
-        {
+        for (token, command, why) in [
+            (&write, &["load", "f"][..], "settles one write"),
+            (&load, &["append", "k", "v"], "continues a load, and cannot settle this append"),
+        ] {
             match resume(token, command) {
                 Err(Failure::Usage(message)) => assert!(message.contains(why), "{message}"),
                 other => panic!("{command:?}: {other:?}"),

@@ -176,7 +176,7 @@ fn parsed<T>(word: &[u8], parse: fn(&str) -> Result<T, String>) -> Result<T, Str
 
 fn number<T: std::str::FromStr>(word: &[u8]) -> Result<T, String> {
     let parsed = str::from_utf8(word).ok().and_then(|word| word.parse().ok());
-    parsed.ok_or_else(|| format!("`{}` is no number, or too large", escape(word)))
+    parsed.ok_or_else(|| format!("`{}` is not a number, or is too large", escape(word)))
 }
 
 #[derive(Deserialize)]
@@ -321,9 +321,9 @@ mod tests {
             ("put a 1\nswap a b", "line 2: expected check KEY"),
             ("put a", "line 1: expected"),
             ("check a", "line 1: check KEY is followed by"),
-            ("check-lock a b", "line 1: `b` is no number"),
-            ("check a version x", "line 1: `x` is no number"),
-            ("incr a 99999999999999999999", "line 1: `99999999999999999999` is no number, or too large"),
+            ("check-lock a b", "line 1: `b` is not a number"),
+            ("check a version x", "line 1: `x` is not a number"),
+            ("incr a 99999999999999999999", "line 1: `99999999999999999999` is not a number, or is too large"),
             ("put a 'b", "line 1: no closing '"),
             ("{\"writes\":[{\"op\":\"swap\",\"key\":\"a\"}]}", "unknown variant `swap`"),
             ("{\"checks\":[{\"key\":\"a\"}]}", "checks[0]: expected one condition"),
@@ -332,8 +332,8 @@ mod tests {
             ("{\"writes\":[{\"op\":\"put\",\"key\":\"a\"}]}", "writes[0]: neither value nor value_b64"),
             ("{\"write\":[]}", "unknown field `write`"),
             ("put '' x", "line 1: rejected: the key is empty"),
-            ("put a 1 ttl 5", "line 1: \"5\" is no time"),
-            ("put a 1 ttl -5s", "line 1: \"-5s\" is no time"),
+            ("put a 1 ttl 5", "line 1: \"5\" is not a duration"),
+            ("put a 1 ttl -5s", "line 1: \"-5s\" is not a duration"),
             ("put a 1 ttl 1ms", "line 1: \"1ms\" is too short"),
             ("put a 1 lease x", "line 1: the ID of a lease is a number"),
             ("{\"writes\":[{\"op\":\"incr\",\"key\":\"a\",\"lease\":1}]}", "writes[0]: only put has a lease"),

@@ -71,7 +71,7 @@ fn grant(args: &RoleArgs) -> Result<Grant, Failure> {
         RoleName::Admin => Role::Admin,
     };
     match &args.prefix {
-        None if !args.all => Err(Failure::Usage("for which keys? Add the beginning that they have in common, or --all".to_owned())),
+        None if !args.all => Err(Failure::Usage("for which keys? Add a PREFIX, or --all".to_owned())),
         prefix => Ok(Grant { role, prefix: prefix.clone().unwrap_or_default().into_vec() }),
     }
 }
@@ -102,7 +102,7 @@ fn make(name: &str, change: UserChange, command: &str, settings: &Settings) -> R
     };
     Err(Failure::No(match why {
         UserError::NotFound => format!("no such user: {shown}. kvcli user list shows all"),
-        UserError::Exists => format!("there is a user {shown} already"),
+        UserError::Exists => format!("user {shown} already exists"),
         UserError::NotGranted => format!("{shown} does not have this role: {what}"),
         UserError::LastAdmin => format!("{shown} is the last admin of all keys. First make another one: kvcli user grant NAME admin --all"),
         UserError::TooMany => "too many users and roles: remove some first".to_owned(),

@@ -54,9 +54,8 @@ impl ApplyTrace {
         let cannot_read = || format!("--apply-trace {shown}: cannot read what it holds");
         let metadata = file.metadata().or_exit(Exit::Io, cannot_read)?;
         if !metadata.is_file() {
-            return Err(
-                Exit::Config.with_message(format!("--apply-trace {shown}: it is no regular file, and a node must not wait for a reader"))
-            );
+            return Err(Exit::Config
+                .with_message(format!("--apply-trace {shown}: it is not a regular file, and a node must not wait for a reader")));
         }
         match file.try_lock() {
             Ok(()) => {}
@@ -72,9 +71,9 @@ impl ApplyTrace {
         let mut tail = vec![0; usize::try_from(len - tail_offset).expect("two lines")];
         file.read_exact_at(&mut tail, tail_offset).or_exit(Exit::Io, cannot_read)?;
         let Some((last, torn)) = end_of(&tail, tail_offset == 0) else {
-            return Err(Exit::Config.with_message(format!("--apply-trace {shown}: it holds something else; name a new file")));
+            return Err(Exit::Config.with_message(format!("--apply-trace {shown}: it is not an apply trace; name a new file")));
         };
-        file.set_len(len - torn as u64).or_exit(Exit::Io, || format!("--apply-trace {shown}: cannot cut off a line that was begun"))?;
+        file.set_len(len - torn as u64).or_exit(Exit::Io, || format!("--apply-trace {shown}: cannot remove an incomplete last line"))?;
         Ok(ApplyTrace { path: path.into(), file, last, buffer: String::new() })
     }
 

@@ -152,7 +152,7 @@ impl AuditLog {
         }
         let left = self.shared.lock().lines.len();
         if !self.writer.is_finished() {
-            tracing::error!("--audit-log: the disk takes no lines, and at least {left} bytes of them are lost");
+            tracing::error!("--audit-log: the file cannot be written, and at least {left} bytes of them are lost");
         }
     }
 }
@@ -209,7 +209,7 @@ impl Writer {
             }
         }
         if is_told {
-            tracing::info!("--audit-log {}: the disk takes lines again", self.path.display());
+            tracing::info!("--audit-log {}: the file can be written again", self.path.display());
         }
     }
 }
@@ -218,7 +218,7 @@ impl Writer {
 fn open(path: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
     if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("it is not a regular file"));
     }
     let mut last = [b'\n'];
     if file.seek(SeekFrom::End(0))? > 0 {

@@ -70,14 +70,16 @@ fn init(dir: &Path, next: &str) -> Result<(), Failure> {
     }
     let (key, is_new) = key(&dir.join("ca.key"))?;
     if !is_new && cert.exists() {
-        say(format_args!("{} is there already; nothing is changed", cert.display()));
+        say(format_args!("{} already exists; nothing was changed", cert.display()));
         return Ok(());
     }
     let mut params = ca(&key);
     (params.not_before, params.not_after) = valid_for(CA_VALID);
     replace(&cert, &params.self_signed(&key).or_exit(Exit::Internal, || "cannot sign the CA")?.pem(), 0o644)?;
     let dir = dir.display();
-    say(format_args!("{dir}/ca.crt is for every node and client. Keep {dir}/ca.key secret: it lets anybody in.{next}"));
+    say(format_args!(
+        "{dir}/ca.crt is for every node and client. Keep {dir}/ca.key secret: it can sign a certificate for any node or user.{next}"
+    ));
     Ok(())
 }
 
@@ -86,7 +88,7 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
     let dir = &args.certs_dir;
     let ca_key = dir.join("ca.key");
     let ca_key = match std::fs::read_to_string(&ca_key) {
-        Ok(pem) => KeyPair::from_pem(&pem).or_exit(Exit::Config, || format!("{} is no key", ca_key.display()))?,
+        Ok(pem) => KeyPair::from_pem(&pem).or_exit(Exit::Config, || format!("{} is not a key", ca_key.display()))?,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(missing_key(dir));
         }
@@ -152,7 +154,8 @@ fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             let pem = std::fs::read_to_string(path).or_exit(Exit::Io, || format!("cannot read {}", path.display()))?;
             Ok((
-                KeyPair::from_pem(&pem).or_exit(Exit::Config, || format!("{} is no key; delete it if nobody needs it", path.display()))?,
+                KeyPair::from_pem(&pem)
+                    .or_exit(Exit::Config, || format!("{} is not a key; delete it if it is not needed", path.display()))?,
                 false,
             ))
         }

@@ -112,7 +112,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, Setting>, Vec<(usize, String)>> 
     let table = DeTable::parse(text).map_err(|error| {
         let line = line(&error.span().unwrap_or_default());
         let quoted = quoted(text.lines().nth(line - 1).unwrap_or_default()).map(|line| format!("a text needs quotes; write {line}"));
-        vec![(line, quoted.unwrap_or_else(|| format!("{}; a line is KEY = VALUE, and every KEY stands there only once", error.message())))]
+        vec![(line, quoted.unwrap_or_else(|| format!("{}; a line is KEY = VALUE, and each KEY may appear only once", error.message())))]
     })?;
     let flags = settings();
     let (mut settings, mut errors) = (BTreeMap::new(), Vec::new());

@@ -82,7 +82,7 @@ impl<W: Write> Printer<W> {
                 }
                 let vote = header.hard_state.voted_for.map_or(String::new(), |node| format!(" vote {node}"));
                 let what = match header.entry_count {
-                    0 if header.kind == BatchKind::Base => format!("the log begins anew behind t{}", header.last_entry_term.0),
+                    0 if header.kind == BatchKind::Base => format!("the log restarts after t{}", header.last_entry_term.0),
                     0 if header.body_len == 0 => "hard state only".to_owned(),
                     1 => "1 entry".to_owned(),
                     count => format!("{count} entries"),
@@ -184,7 +184,7 @@ impl<W: Write> Printer<W> {
 
     fn finish(mut self) -> Verdict {
         if self.torn.take().is_some() {
-            self.line("  (nothing good is behind it: a write that was never finished, cut off at the next start)");
+            self.line("  (no valid batch follows: a torn write, truncated at the next start)");
         }
         let unwritten = self.unwritten.or_else(|| self.out.flush().err());
         match unwritten {

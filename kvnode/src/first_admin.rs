@@ -45,7 +45,7 @@ fn read_or_make(file: &Path) -> Result<AccessToken, Failure> {
             match token.len() {
                 TOKEN_LEN_MIN..=TOKEN_LEN_MAX if !token.contains(char::is_whitespace) => Ok(AccessToken(token.to_owned())),
                 _ => Err(Exit::Config.with_message(format!(
-                    "{shown}: it holds no token, which is one word of {TOKEN_LEN_MIN} to {TOKEN_LEN_MAX} characters. Name a new file: it is made"
+                    "{shown}: it holds no token, which is one word of {TOKEN_LEN_MIN} to {TOKEN_LEN_MAX} characters. Name a new file to have a token generated"
                 ))),
             }
         }

@@ -29,7 +29,8 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     }
     match read_identity(dir, &mut disk)? {
         Some(present) => compare(dir, &present, &identity),
-        None => Err(Exit::Io.with_message(format!("{}: the identity came and went; is another process at work here?", dir.display()))),
+        None => Err(Exit::Io
+            .with_message(format!("{}: the identity file has disappeared; is another process using this directory?", dir.display()))),
     }
 }
 
@@ -44,7 +45,7 @@ fn join(args: &InitArgs) -> Result<(), Failure> {
         let is_other = invitation.is_ok_and(|invitation| (invitation.cluster_id, invitation.node) != (present.cluster_id, present.node));
         if is_other || present.name != args.name {
             let message = format!(
-                "{} holds the data of {}, not of the new member: choose another --data-dir, or delete it if nobody needs it",
+                "{} holds the data of {}, not of the new member: choose another --data-dir, or delete it if it is not needed",
                 dir.display(),
                 description(&present)
             );
@@ -55,7 +56,7 @@ fn join(args: &InitArgs) -> Result<(), Failure> {
     }
     let identity = joined(&invitation?, &args.name, new_disk_id()?);
     if !write(dir, &mut disk, &identity, None)? {
-        return Err(Exit::InUse.with_message(format!("{}: another `kvnode init` is at work here", dir.display())));
+        return Err(Exit::InUse.with_message(format!("{}: another `kvnode init` is using this directory", dir.display())));
     }
     say(format_args!("initialised {} as {}", dir.display(), description(&identity)));
     Ok(())
@@ -154,7 +155,7 @@ fn compare(dir: &Path, present: &Identity, wanted: &Identity) -> Result<(), Fail
         return Ok(());
     }
     Err(Exit::Config.with_message(format!(
-        "{} is already initialised, and differently; nothing was changed:\n  {}\nRun it as it is, or choose another --data-dir",
+        "{} is already initialised with other arguments; nothing was changed:\n  {}\nRun it as it is, or choose another --data-dir",
         dir.display(),
         differences.join("\n  ")
     )))

@@ -268,7 +268,7 @@ impl<D: Disk> Node<D> {
         }
         if members.announced(node).is_some() {
             let message = format!(
-                "{name} has a data directory already. If that is lost, give its place to a new one: kvcli member replace {name} {name}={}",
+                "{name} has a data directory already. If that is lost, replace the member: kvcli member replace {name} {name}={}",
                 members.peer_addr(node)
             );
             return refuse(RefusedReason::WrongDisk, message);

@@ -120,7 +120,7 @@ fn make_cluster(dir: &Path, name: &str, address: &Address, trace: Option<&Path>)
         .and_then(|()| trace.as_mut().map_or(Ok(()), ApplyTrace::flush))
         .or_exit(Exit::Io, || "cannot write to --apply-trace".to_owned())?;
     if !survivor.has_data() {
-        let message = format!("{} holds no data yet. Use the directory of another member, or begin anew with `kvnode init`", dir.display());
+        let message = format!("{} holds no data yet. Use the directory of another member, or start over with `kvnode init`", dir.display());
         return Err(Exit::Config.with_message(message));
     }
     let new = only_member(old.node, name, address)?;

@@ -52,7 +52,7 @@ fn refuse_node(dir: &Path, disk: &mut RealDisk) -> Result<(), Failure> {
     match data::read_identity(disk) {
         Ok(None) => Ok(()),
         Ok(Some(present)) => Err(Exit::Config.with_message(format!(
-            "{} holds the data of {}: choose another --data-dir, or delete it if nobody needs it",
+            "{} holds the data of {}: choose another --data-dir, or delete it if it is not needed",
             dir.display(),
             description(&present)
         ))),

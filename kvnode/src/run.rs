@@ -97,7 +97,7 @@ pub(crate) fn serve(
             let (left, name) = (dir.display(), &identity.name);
             failure.exit.with_message(format!(
                 "{failure}. This copy cannot be trusted; `kvnode dump {left}` shows what is left. Move it away. If the cluster has other members, they \
-                 have the data. Let them take this node in as a new one: kvcli member replace {name} {name}={peer_addr}. Otherwise begin anew in an \
+                 have the data. Add this node again as a new member: kvcli member replace {name} {name}={peer_addr}. Otherwise start over in an \
                  empty directory; `kvcli load FILE` restores a dump"
             ))
         }
@@ -157,7 +157,7 @@ pub(crate) fn start(
         return Err(Exit::Config.with_message(message));
     }
     if tuning.insecure {
-        tracing::warn!("--insecure: connections without TLS are accepted, and everybody who can connect can read and write everything");
+        tracing::warn!("--insecure: connections without TLS are accepted, and anyone who can connect can read and write everything");
     }
 
     let loading = Loading::begin(&listeners[0].socket, listeners.get(2).map(|http| &http.socket), &identity.name, certificates.clone())
@@ -266,7 +266,7 @@ fn listen(
                 Ok(listener) => break listener,
                 Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                     let fix = format!("--listen-{who} with an address of this machine, and --advertise-{who} {listen}");
-                    format!("{listen} is no address of this machine. Behind an address translation, use {fix}")
+                    format!("{listen} is not an address of this machine. Behind NAT, use {fix}")
                 }
                 Err(error) => return Err(listen_failure(who, listen, socket, &error)),
             },

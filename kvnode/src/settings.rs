@@ -103,7 +103,7 @@ pub(crate) fn exposed(sockets: impl IntoIterator<Item = SocketAddr>, has_tls: bo
     (!exposed.is_empty() && !has_tls && !insecure).then(|| {
         let exposed = exposed.join(" or ");
         format!(
-            "without TLS, everybody who can connect to {exposed} could read and write everything. Set --tls to a file that `kvnode certs` makes, or allow \
+            "without TLS, anyone who can connect to {exposed} could read and write everything. Set --tls to a file that `kvnode certs` makes, or allow \
              this with --insecure (KVNODE_INSECURE=true)"
         )
     })
@@ -128,11 +128,11 @@ fn unreachable(who: &str, listen: Option<&Address>, advertise: Option<&Address>)
     let message = match (listen, advertise) {
         (_, Some(advertise)) if advertise.is_wildcard() || advertise.port == 0 => {
             format!(
-                "--advertise-{who} is {advertise}, and nobody can connect to that. Set it to the address that others reach this node at"
+                "--advertise-{who} is {advertise}, and others cannot connect to that. Set it to the address that others reach this node at"
             )
         }
         (Some(listen), None) if listen.is_wildcard() => format!(
-            "--listen-{who} is {listen}, every address of this machine, and nobody can be told to connect to that. Set --advertise-{who} to HOST:{}, the \
+            "--listen-{who} is {listen}, every address of this machine, which cannot be announced to others. Set --advertise-{who} to HOST:{}, the \
              address that others reach this node at",
             listen.port
         ),

@@ -35,7 +35,7 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
             "listen-client = \"10.0.0.1:7117\"\ntls = \"n1.pem\"",
         ),
         ("listen-client = \"h\"", 1, "(default: listen-client = \"127.0.0.1:7117\")", "listen-client = \"127.0.0.1:7117\""),
-        ("tick = \"20ms\"\ntick = \"10ms\"", 2, "every KEY stands there only once", "tick = \"20ms\""),
+        ("tick = \"20ms\"\ntick = \"10ms\"", 2, "each KEY may appear only once", "tick = \"20ms\""),
         ("tick \"10ms\"", 1, "a line is KEY = VALUE", "tick = \"10ms\""),
         ("# slow\n\ntick = 10", 3, "(default: tick = \"10ms\")", "tick = \"10ms\""),
         ("tick = \"5s\"", 1, "a tick is from 1ms to 1s", "tick = \"1s\""),
@@ -44,7 +44,7 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
         ("heartbeat-ticks = \"often\"", 1, "(default: heartbeat-ticks = 5)", "heartbeat-ticks = 5"),
         ("max-log-entries = \"many\"", 1, "(expected: max-log-entries = N)", "max-log-entries = 9"),
         ("max-data-bytes = \"lots\"", 1, "write 64MiB", "max-data-bytes = \"64MiB\""),
-        ("peer = [\"a:1\", \"b\"]", 1, "\"b\" is no address: the port is missing", "peer = [\"a:1\", \"b:2\"]"),
+        ("peer = [\"a:1\", \"b\"]", 1, "\"b\" is not an address: the port is missing", "peer = [\"a:1\", \"b:2\"]"),
         ("log = \"loud\"", 1, "write error, warn, info, debug or trace", "log = \"debug\""),
         ("log-format = \"xml\"", 1, "write text or json", "log-format = \"json\""),
         ("apply-trace = \"\"", 1, "a value is required", "apply-trace = \"trace\""),
@@ -68,7 +68,7 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
             "TLS needs tls-cert, tls-key and tls-ca, or none of them. Set tls-key and tls-ca",
             "tls-cert = \"c\"\ntls-key = \"k\"\ntls-ca = \"a\"",
         ),
-        ("advertise-peer = \"h:0\"", 1, "nobody can connect to that", "advertise-peer = \"h:1\""),
+        ("advertise-peer = \"h:0\"", 1, "others cannot connect to that", "advertise-peer = \"h:1\""),
     ];
     for (wrong, line, said, corrected) in cases {
         let output = kvnode(wrong, &["run", "--data-dir", "d", "--config", FILE], &[]);

@@ -61,7 +61,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} is full
-          description: Writes end when the disks of a majority are full. The node goes on by itself when there is room.
+          description: Writes end when the disks of a majority are full. The node resumes automatically when there is room.
 
       - alert: KvnodeMemoryNearlyFull
         expr: kvnode_data_bytes / kvnode_max_data_bytes > 0.9

@@ -46,7 +46,9 @@ fn certificate(error: &CertificateError) -> String {
     use CertificateError as E;
     match error {
         E::Expired | E::ExpiredContext { .. } => "its certificate has expired".to_owned(),
-        E::NotValidYet | E::NotValidYetContext { .. } => "its certificate is not valid yet: is the time of both machines right?".to_owned(),
+        E::NotValidYet | E::NotValidYetContext { .. } => {
+            "its certificate is not valid yet: are the clocks of both machines correct?".to_owned()
+        }
         E::UnknownIssuer => "its certificate is not from a CA in the file of --tls".to_owned(),
         E::BadSignature => "its certificate is not from a CA in the file of --tls, but from one of the same name".to_owned(),
         E::NotValidForNameContext { expected, presented } => {
@@ -55,7 +57,7 @@ fn certificate(error: &CertificateError) -> String {
             format!("its certificate does not name {}, but {named}", expected.to_str())
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
-            "its certificate is not for this side of a connection: that of a client is not for nodes".to_owned()
+            "its certificate is not for this side of a connection: a client's certificate cannot be used by a node".to_owned()
         }
         _ => format!("its certificate cannot be used: {error}"),
     }
@@ -69,7 +71,7 @@ fn name_in(presented: &str) -> &str {
 
 fn refused_by_it(alert: AlertDescription) -> String {
     let why = match alert {
-        AlertDescription::CertificateRequired => return "it wants to see a certificate: set --tls".to_owned(),
+        AlertDescription::CertificateRequired => return "it requires a certificate: set --tls".to_owned(),
         AlertDescription::CertificateExpired => "has expired, or is not valid yet",
         AlertDescription::UnknownCA | AlertDescription::DecryptError => "is not from a CA that it knows",
         AlertDescription::BadCertificate => "does not name the member or host that it has dialled",

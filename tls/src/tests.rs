@@ -164,7 +164,11 @@ fn the_certificate_of_another_member_or_of_a_client_is_refused() {
     let ca = Ca::new();
     let (n1, n2, alice) = (ca.node("n1"), ca.node("n2"), ca.sign("n1", &[Purpose::ClientAuth], [-1, 365]));
     assert_told(meet(Some(&node(&n2)), Some(&client(&ca.file(), &n1))), "does not name the member or host", "does not name n1, but n2");
-    assert_told(meet(Some(&node(&alice)), Some(&client(&ca.file(), &n1))), "not for this side", "that of a client is not for nodes");
+    assert_told(
+        meet(Some(&node(&alice)), Some(&client(&ca.file(), &n1))),
+        "not for this side",
+        "a client's certificate cannot be used by a node",
+    );
     assert!(Node::load(&n2, "n1").unwrap().1[0].contains("does not name n1, but n2"));
 
     // A node that accepts a connection learns the name later, from the greeting.

@@ -170,9 +170,7 @@ pub(crate) enum Internal {
     /// The first process of a pid namespace.
     Hold,
     /// Tries one facility.
-    Probe {
-        name: String,
-    },
+    Probe { name: String },
     /// The supervisor.
     Supervise(UpArgs),
 }

@@ -33,7 +33,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Ending, Failure> {
     }
     // Every chaos writes its journal first: without one, no file in this directory is ours.
     if !dir.join(journal::FILE).is_file() {
-        return Err(Ending::Usage.says(format!("{shown} is no directory of chaos: it has no {}", journal::FILE)));
+        return Err(Ending::Usage.says(format!("{shown} is not a directory of chaos: it has no {}", journal::FILE)));
     }
     let is_up = || Ending::Usage.says(format!("the cluster in {shown} is up: run `chaos down --dir {shown}`, or add --force"));
     if args.force {

@@ -27,7 +27,7 @@ impl Cluster {
         let leader = transferred.map_err(|error| not_possible("leadership was not transferred", &error))?;
         let name = self.overview()?.name_of(leader);
         let after = self.nodes.iter().position(|node| node.name == name);
-        let after = after.ok_or_else(|| Ending::Inconclusive.says(format!("{name} leads, which is no node of this cluster")))?;
+        let after = after.ok_or_else(|| Ending::Inconclusive.says(format!("{name} leads, which is not a node of this cluster")))?;
         Ok((after, after != before))
     }
 

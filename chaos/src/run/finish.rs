@@ -25,7 +25,7 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
             clerk.leases().map_err(|error| Ending::Late.says(format!("all faults are healed, but leases cannot be listed: {error}")))?;
         let Some(last) = leases.iter().max_by_key(|status| status.remaining_ms) else { return Ok(()) };
         if began.elapsed() > limit {
-            return Err(Ending::Late.says(format!("lease {} has not ended within {limit:?}, although nobody renews it", last.lease)));
+            return Err(Ending::Late.says(format!("lease {} has not ended within {limit:?}, although it is not renewed", last.lease)));
         }
         // sleeps because a lease ends at its time and not before; it is deleted shortly after
         std::thread::sleep(Duration::from_millis(last.remaining_ms.clamp(10, 1_000)));
@@ -68,7 +68,7 @@ pub(crate) fn finish(
             if state != truth {
                 let key = truth.iter().zip(&state).find(|(a, b)| a != b).map(|(a, _)| String::from_utf8_lossy(&a.0).into_owned());
                 let place = key.map_or(format!("{} keys instead of {}", state.len(), truth.len()), |key| format!("first at key {key}"));
-                found.wrong([format!("{} has another state than the leader: {place}", node.name)]);
+                found.wrong([format!("{} has a different state than the leader: {place}", node.name)]);
             }
         }
     }

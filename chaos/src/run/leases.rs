@@ -190,7 +190,7 @@ impl<'e> Judge<'e> {
                                 is_there(&change.key, at, change.position - 1, event);
                                 is_gone(&change.key, at, change.position, event);
                             }
-                            _ => wrong.push(format!("{event}: nobody knows the version that has ended: {change:?}")),
+                            _ => wrong.push(format!("{event}: no client has seen the version that has ended: {change:?}")),
                         }
                     }
                 }

@@ -275,7 +275,7 @@ fn clean_removes_only_files_of_a_cluster() {
     for name in all {
         std::fs::write(dir.join(name), "1\n").expect("a file");
     }
-    clean().expect_code(64).expect_says(&["is no directory of chaos", "undo.jsonl"]);
+    clean().expect_code(64).expect_says(&["is not a directory of chaos", "undo.jsonl"]);
     assert_eq!(there(), all, "not even a lock is left");
     // A journal that contains only faults of other nodes does not make such files ours either.
     let journal = |lines: &str| std::fs::write(dir.join("undo.jsonl"), lines).expect("a file");

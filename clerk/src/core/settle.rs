@@ -144,7 +144,7 @@ impl Core {
                 // Keep it among the attempts that the closed connection loses: it is not known what this node did with it.
                 call.attempts.insert(request, attempt);
                 self.requests.insert(request, number);
-                self.drop_server(id, Reason::Garbled(format!("an answer to another question: {}", name_of(&other))));
+                self.drop_server(id, Reason::Garbled(format!("an unexpected reply: {}", name_of(&other))));
             }
         }
     }

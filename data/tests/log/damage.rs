@@ -442,7 +442,7 @@ fn damage_is_described_in_one_sentence() {
     let message = open(&log.disk).map(|_| ()).expect_err("it is damaged").to_string();
     assert_eq!(
         message,
-        "log/0000000000000001.seg: bad batch body at offset 168; it was synced, for there is data behind it, at offset 360 of \
+        "log/0000000000000001.seg: bad batch body at offset 168; it was synced, because valid data follows it, at offset 360 of \
          log/0000000000000001.seg"
     );
     log.disk.delete(FIRST_SEGMENT);

@@ -288,7 +288,7 @@ fn a_flipped_bit_or_a_cut_anywhere_in_the_newest_snapshot_is_refused_with_file_a
     }
     let disk = log.disk.fork();
     disk.set_content(&path, &[&whole[..], b"x"].concat());
-    assert_eq!(refused(&disk).0.to_string(), format!("{path}: bytes behind the end of the snapshot at offset {}", info.len));
+    assert_eq!(refused(&disk).0.to_string(), format!("{path}: bytes after the end of the snapshot at offset {}", info.len));
     // Under another's name.
     let disk = log.disk.fork();
     disk.set_content(&snapshot_path(id(2, 2)), &whole);

@@ -109,7 +109,7 @@ fn parse(line: &str) -> Control {
     };
     match words[1..] {
         [name] => Control::Node(verb, name.to_owned()),
-        _ => Control::Wrong(format!("{} wants the name of one node", words[0])),
+        _ => Control::Wrong(format!("{} needs the name of one node", words[0])),
     }
 }
 
@@ -182,8 +182,8 @@ mod tests {
 
     #[test]
     fn invalid_commands_are_refused_with_a_reason() {
-        assert_eq!(parse(r"\kill"), Control::Wrong(r"\kill wants the name of one node".to_owned()));
-        assert_eq!(parse(r"\kill n1 n2"), Control::Wrong(r"\kill wants the name of one node".to_owned()));
+        assert_eq!(parse(r"\kill"), Control::Wrong(r"\kill needs the name of one node".to_owned()));
+        assert_eq!(parse(r"\kill n1 n2"), Control::Wrong(r"\kill needs the name of one node".to_owned()));
         assert_eq!(parse(r"\explode"), Control::Wrong(r"\explode: not a command here; help lists them".to_owned()));
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct Mirror {
 /// Why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
-    #[error("it has files of others: name an empty directory, or one that does not exist yet")]
+    #[error("it contains other files: name an empty directory, or one that does not exist yet")]
     OthersFiles,
     #[error("it has the keys of another prefix: {}", escape(.0))]
     OtherPrefix(Vec<u8>),
@@ -301,7 +301,7 @@ mod tests {
         mirror.take_state(items(&[("a", "1"), ("d", "4")]), true, false).unwrap();
         mirror.take_state(items(&[("others", "5"), ("same", "s")]), false, true).unwrap();
         assert_eq!(files(dir.path()), "a=1 d=4 others=x same=s");
-        assert_eq!(skipped(&mut mirror), "others", "files of others stay");
+        assert_eq!(skipped(&mut mirror), "others", "contains other files stay");
         assert_eq!(fs::metadata(dir.path().join("same")).unwrap().modified().unwrap(), before);
     }
 

@@ -51,7 +51,7 @@ impl<'a> Updates<'a> {
                         let reasons: Vec<String> = error.endpoints().iter().map(|tried| escape(tried.to_string().as_bytes())).collect();
                         output::warn(
                             self.settings.mode,
-                            &format!("no node answers, the watch goes on when one does: {}", reasons.join("; ")),
+                            &format!("no node answers, the watch resumes when one does: {}", reasons.join("; ")),
                         );
                     }
                 }

@@ -52,7 +52,7 @@ fn a_damaged_file_and_other_files_are_named_with_the_reason() {
     let mut changed = good.clone();
     changed[5000] ^= 1;
     for (bytes, why) in
-        [(&good[..5000], "it is cut off at offset 5000"), (&changed, "it is damaged at offset 64"), (b"k\tv\n", "not a backup")]
+        [(&good[..5000], "it is truncated at offset 5000"), (&changed, "it is damaged at offset 64"), (b"k\tv\n", "not a backup")]
     {
         fs::write(&file, bytes).unwrap();
         let ran = run(["backup", "verify", text(&file)]).expect(1);

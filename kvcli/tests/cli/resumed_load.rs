@@ -167,11 +167,11 @@ fn the_token_is_valid_only_for_its_line_input_and_cluster() {
     }
     let token = finish.split(' ').nth(1).unwrap();
     let ran = run_at(&[&node], ["--resume", token, "put", "a", "1"]).expect(2);
-    assert!(ran.stderr.contains("lets a load go on"), "{ran:?}");
+    assert!(ran.stderr.contains("continues a load"), "{ran:?}");
     assert_eq!(dump(&node), "", "nothing was done");
     node.behave(Manner::Refuses(RefusedReason::WrongCluster));
     let refused = settle_reading(&node, &finish, INPUT).expect(5);
-    assert_eq!(refused.finish(), finish, "the token stays good");
+    assert_eq!(refused.finish(), finish, "the token is still valid");
     node.behave(Manner::Mute);
     let of_a_put = run_at(&[&node], ["--timeout", "300ms", "put", "a", "1"]).expect(4).finish();
     let of_a_put = of_a_put.split(' ').nth(1).unwrap().to_string();

@@ -216,7 +216,7 @@ impl Announcements {
                 return Err(Refused { reason: RefusedReason::Invited, message });
             }
             let message = format!(
-                "{} was removed from this cluster (it is node {}). Stop it; its data directory is of no use any more",
+                "{} was removed from this cluster (it is node {}). Stop it; its data directory cannot be used any more",
                 hello.name, hello.node.0
             );
             return Err(Refused { reason: RefusedReason::NotAMember, message });
@@ -234,7 +234,7 @@ impl Announcements {
                 return Ok(());
             }
             let message = format!(
-                "the data directory of {name} is an older copy, or the original of a copy that was started since: what it promised later is lost, \
+                "the data directory of {name} is an older copy, or the original of a copy that was started since: its later votes and entries are lost, \
                  so it may not vote. Start it on the newest directory. {}",
                 when_data_is_lost(name, &hello.peer_addr, members)
             );
@@ -242,13 +242,13 @@ impl Announcements {
         }
         let fix = match members.formed() {
             true => when_data_is_lost(name, &hello.peer_addr, members),
-            false => "The cluster was not formed yet and holds nothing: to begin anew, empty the data directories of all members and run \
+            false => "The cluster was not formed yet and holds nothing: to start over, empty the data directories of all members and run \
                       `kvnode init` for each"
                 .to_owned(),
         };
         let message = format!(
-            "the data directory of {name} is not the one it joined with (its disk id is {found}): what it promised is lost, so it may not \
-             vote. Start it on its old directory, if that is as it was. {fix}"
+            "the data directory of {name} is not the one it joined with (its disk id is {found}): its votes and entries are lost, so it may not \
+             vote. Start it on its old directory, if that is unchanged. {fix}"
         );
         Err(Refused { reason: RefusedReason::WrongDisk, message })
     }

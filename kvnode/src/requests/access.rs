@@ -129,7 +129,9 @@ impl<D: Disk> Node<D> {
         };
         let prefix = if key.is_empty() { "--all" } else { "PREFIX" };
         let message = match name.is_empty() {
-            true => format!("only users may {verb} {keys}, and this client is none: it needs the token of a user, or its certificate"),
+            true => {
+                format!("only users may {verb} {keys}, and this client is not a user: it needs the token of a user, or its certificate")
+            }
             false => format!("{name} may not {verb} {keys}. An admin can allow it: kvcli user grant {name} {} {prefix}", role.name()),
         };
         Some(Reply::Refused { message, denied: true })
@@ -192,7 +194,7 @@ impl<D: Disk> Node<D> {
             _ if self.is_restricted() || self.may_get_admin() => self.deny_at_leader(client, |user| self.check_write(user, op)),
             // From then on only admins can change users.
             Op::User(UserOp::Grant { name, role: Role::Admin, prefix: b"" }) if !self.can_be_known(client, name) => {
-                let message = format!("nobody can act as {name} yet. First run: kvcli user token {name}");
+                let message = format!("no client can authenticate as {name} yet. First run: kvcli user token {name}");
                 Some(Reply::Refused { message, denied: false })
             }
             _ => None,

@@ -104,7 +104,7 @@ impl Server {
                 self.network.reopen_trace();
             }
             if self.certificates.is_some() && self.reload_certificates(Instant::now()) {
-                tracing::info!("SIGHUP: new connections use the certificates as they are now");
+                tracing::info!("SIGHUP: new connections use the reloaded certificates");
             }
         });
     }
@@ -116,7 +116,7 @@ impl Server {
         if have_changed || now.duration_since(certificates.read) >= DAY {
             let can_be_used = self.reload_certificates(now);
             if have_changed && can_be_used {
-                tracing::info!("the certificates have changed: new connections use them as they are now");
+                tracing::info!("the certificates have changed: new connections use the new ones");
             }
         }
     }
@@ -131,7 +131,7 @@ impl Server {
                 *certificates = new;
             }
             Err(error) => {
-                tracing::error!("{error}. The certificates from before stay in use");
+                tracing::error!("{error}. The previous certificates stay in use");
                 return false;
             }
         }

@@ -30,7 +30,7 @@ impl ErrorLimits {
             return refuse("it shows no certificate and no token: it needs --tls or --token-file");
         }
         if !takes_tokens && certificate.is_none() && socket.is_encrypted() {
-            return refuse("it shows no certificate, and there are no users whose token it could have: it needs --tls");
+            return refuse("it shows no certificate, and tokens are not accepted because there are no users: it needs --tls");
         }
         if token.is_some() && self.wrong_tokens.is_blocked(source, now) {
             return refuse("too many wrong tokens: try again in a minute");

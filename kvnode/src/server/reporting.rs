@@ -36,9 +36,9 @@ impl Server {
                 Event::DiskFull => {
                     tracing::warn!("the disk is full: as leader this node refuses writes, and unsaved entries wait");
                 }
-                Event::DiskHasRoom => tracing::info!("the disk has room again"),
-                Event::NoRoomForSnapshot => tracing::warn!("the disk has no room for a snapshot: the log cannot be compacted"),
-                Event::RoomForSnapshot => tracing::info!("the disk had room for a snapshot again"),
+                Event::DiskHasRoom => tracing::info!("the disk has free space again"),
+                Event::NoRoomForSnapshot => tracing::warn!("disk full, cannot write a snapshot: the log cannot be compacted"),
+                Event::RoomForSnapshot => tracing::info!("a snapshot was written: the disk has free space again"),
                 Event::SnapshotCutOff => {
                     tracing::warn!("snapshot aborted because too much was written meanwhile, retrying")
                 }

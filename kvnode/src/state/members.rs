@@ -172,7 +172,7 @@ pub(crate) fn when_data_is_lost(name: &str, peer_addr: &str, members: &Members) 
         2 => "The other member has the data, but cannot write alone. `kvcli dump --stale > FILE` reads it",
         _ => {
             return format!(
-                "The other members have the data. Let them take it in as a new one: kvcli member replace {name} {name}={peer_addr}"
+                "The other members have the data. Add it again as a new member: kvcli member replace {name} {name}={peer_addr}"
             );
         }
     };

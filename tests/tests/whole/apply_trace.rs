@@ -164,6 +164,6 @@ fn a_file_that_is_not_a_trace_is_refused_and_left_unchanged() {
     fs::write(path(&cluster, 0), "milk\n").expect("a file");
     cluster.start_node(0);
     assert_eq!(cluster.wait_end(0).code(), Some(78), "{}", cluster.log(0));
-    assert!(cluster.log(0).contains("it holds something else; name a new file"), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("it is not an apply trace; name a new file"), "{}", cluster.log(0));
     assert_eq!(fs::read_to_string(path(&cluster, 0)).expect("a file"), "milk\n");
 }

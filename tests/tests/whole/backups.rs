@@ -112,7 +112,8 @@ fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
     let mut changed = good.clone();
     changed[80] ^= 1;
     let wrong = cluster.path().join("wrong");
-    for (bytes, why) in [(&good[..good.len() - 1], "cut off at offset"), (&changed, "damaged at offset 64"), (b"k\tv\n", "not a backup")] {
+    for (bytes, why) in [(&good[..good.len() - 1], "truncated at offset"), (&changed, "damaged at offset 64"), (b"k\tv\n", "not a backup")]
+    {
         std::fs::write(&wrong, bytes).expect("a file");
         restore(&wrong, &empty, member).expect_code(65).expect_says(&["wrong cannot be restored", why]);
     }

@@ -136,7 +136,7 @@ fn a_token_settles_only_its_own_command_at_its_own_cluster() {
     }
     let other = Cluster::start(1);
     let settle = ["--resume", token, "cas", "k", "--version", "1", "w"];
-    other.kvcli(settle).expect_code(5).expect_says(&["refused", "the token stays good"]);
+    other.kvcli(settle).expect_code(5).expect_says(&["refused", "the token is still valid"]);
     assert!(dump(&other).is_empty());
     assert_eq!(kvcli(&["dump"]).expect_code(0).stdout, before, "nothing has happened");
     // The write is settled and takes effect once, whatever the outcome of the first attempt.

@@ -155,7 +155,7 @@ fn kvcli_exits_4_5_and_130_after_lost_replies() {
     let token = unknown.stderr.split_whitespace().skip_while(|word| *word != "--resume").nth(1).expect("a token");
     let settle = ["--resume", token, "append", "k", "v"];
     let other = Cluster::start(1);
-    expect(5, other.kvcli(settle), &["refused", "cluster", "the token stays good", "finish safely with"]);
+    expect(5, other.kvcli(settle), &["refused", "cluster", "the token is still valid", "finish safely with"]);
     expect(1, other.kvcli(["get", "k"]), &[]);
     // 2: a token is valid for one write only.
     expect(2, kvcli(&["--resume", token, "append", "k", "other"]), &["--resume"]);

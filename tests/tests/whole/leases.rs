@@ -102,8 +102,8 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
     cluster.kvcli_reading(format!("put a 1\nput b 2 lease {lease}\n").as_bytes(), ["txn"]).expect_code(1).expect_says(&["line 2 (put b)"]);
     assert!(!exists(&cluster, "a"));
     for (args, why) in [
-        (&["lease", "grant", "0s"][..], "no time to wait"),
-        (&["lease", "grant", "--", "-5s"], "is no time"),
+        (&["lease", "grant", "0s"][..], "not a valid timeout"),
+        (&["lease", "grant", "--", "-5s"], "is not a duration"),
         (&["lease", "grant", "11y"], "at most ten years"),
         (&["put", "--ttl=5ms", "k", "v"], "at least 100ms"),
         (&["put", "--ttl=5s", "--lease=7", "k", "v"], "cannot be used with"),
@@ -112,5 +112,5 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
         cluster.kvcli(args).expect_code(2).expect_says(&[why]);
     }
     cluster.kvcli(["lease", "grant", "1y"]).expect_code(0);
-    cluster.kvcli_reading(b"put a 1 ttl 1s\nput b 2 ttl 2s\n", ["txn"]).expect_code(6).expect_says(&["have different times"]);
+    cluster.kvcli_reading(b"put a 1 ttl 1s\nput b 2 ttl 2s\n", ["txn"]).expect_code(6).expect_says(&["have different TTLs"]);
 }

@@ -54,7 +54,7 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     cluster.kvcli(["append", "k00000", ""]).expect_code(0);
     let more = "more".repeat(LEN / 4);
     for command in [&["put", "k00000", &more][..], &["append", "k00000", &more], &["cas", "new", "--absent", &more]] {
-        cluster.kvcli(command).expect_code(3).expect_says(&["--max-data-bytes", "deletes go on"]);
+        cluster.kvcli(command).expect_code(3).expect_says(&["--max-data-bytes", "deletes still work"]);
     }
     expect_all(&mut client, "k", count, LEN);
     cluster.wait_equal();
@@ -358,7 +358,7 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     assert!(is_full, "{}", cluster.log(leader));
     for command in [&["put", "k", "another"][..], &["get", "k"], &["scan"], &["delete", "k"]] {
         let args = || ["--timeout", "500ms"].into_iter().chain(command.iter().copied());
-        Ran::until(3, &["busy: too many requests wait"], &[4], || cluster.kvcli_at([leader], args()));
+        Ran::until(3, &["busy: too many requests are waiting"], &[4], || cluster.kvcli_at([leader], args()));
     }
     resume_all_but(&mut cluster, leader);
     let mut served = 0;

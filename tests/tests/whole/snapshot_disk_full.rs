@@ -22,8 +22,8 @@ const MAX_LOG: usize = MIB;
 /// The timeout of a write to a full log; on a busy machine any call may take long.
 const REFUSED_AFTER: Duration = Duration::from_secs(5);
 
-const NO_ROOM: &str = "the disk has no room for a snapshot";
-const ROOM_AGAIN: &str = "the disk had room for a snapshot again";
+const NO_ROOM: &str = "disk full, cannot write a snapshot";
+const ROOM_AGAIN: &str = "a snapshot was written: the disk has free space again";
 
 fn prepare(size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(size);

@@ -269,8 +269,8 @@ fn a_wrong_role_or_user_changes_nothing_and_is_named() {
         (&["token", "app", "/no/such/file"], 74, "the token is unchanged"),
         (&["remove", "bob"], 1, "no such user: bob"),
         (&["revoke", "app", "read", "x"], 1, "app does not have this role: read x"),
-        (&["add", "app"], 1, "there is a user app already"),
-        (&["add", "a b"], 2, "is no valid name"),
+        (&["add", "app"], 1, "user app already exists"),
+        (&["add", "a b"], 2, "is not a valid name"),
     ] {
         cluster.kvcli(std::iter::once(&"user").chain(args)).expect_code(code).expect_says(&[words]);
     }

@@ -128,6 +128,6 @@ fn keys_that_cannot_be_files_are_named_and_a_directory_of_others_is_refused() {
     }
     assert_eq!(files(dir.path()).keys().filter(|name| !name.contains(".kvcli-watch")).collect::<Vec<_>>(), ["new/a/b"]);
     let before = files(dir.path());
-    watch(dir.path()).expect_code(2).expect_says(&["files of others"]);
+    watch(dir.path()).expect_code(2).expect_says(&["contains other files"]);
     assert_eq!(files(dir.path()), before);
 }

@@ -42,7 +42,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
             let message = format!("URL and header fields may have {HTTP_HEAD_LEN_MAX} bytes and {HTTP_HEADERS_MAX} fields");
             return Err(Response::text("431 Request Header Fields Too Large", message));
         }
-        Err(error) => return Err(Response::text("400 Bad Request", format!("this is no HTTP request: {error}"))),
+        Err(error) => return Err(Response::text("400 Bad Request", format!("this is not an HTTP request: {error}"))),
     };
     let (method, target) = (request.method.unwrap_or_default(), request.path.unwrap_or_default());
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -92,6 +92,6 @@ fn body_len(headers: &[Header<'_>]) -> Result<usize, Response<'static>> {
     match digits.filter(|_| lengths.next().is_none()).map(str::parse) {
         Some(Ok(len)) if len <= HTTP_BODY_LEN_MAX => Ok(len),
         Some(_) => Err(Response::text("413 Content Too Large", format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"))),
-        None => Err(Response::text("400 Bad Request", "Content-Length is no number".to_owned())),
+        None => Err(Response::text("400 Bad Request", "Content-Length is not a number".to_owned())),
     }
 }

@@ -13,10 +13,10 @@ pub(super) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::NotLeader { leader: Some(_), .. } => unavailable("another node leads, and it serves no HTTP"),
         Reply::Forming { missing } => unavailable(&format!("the cluster is still forming, never heard of: {}", missing.join(", "))),
         Reply::Unavailable { message } => unavailable(message),
-        Reply::Busy { reason: BusyReason::Full } => unavailable("full: it is at its --max-data-bytes; deletes go on"),
-        Reply::Busy { reason: BusyReason::NoSpace } => unavailable("disk full, on this node or on too many others; reads go on"),
+        Reply::Busy { reason: BusyReason::Full } => unavailable("full: it is at its --max-data-bytes; deletes still work"),
+        Reply::Busy { reason: BusyReason::NoSpace } => unavailable("disk full, on this node or on too many others; reads still work"),
         Reply::Busy { reason: BusyReason::Log } => unavailable("the log waits to be compacted"),
-        Reply::Busy { .. } => later("429 Too Many Requests", "too many requests wait"),
+        Reply::Busy { .. } => later("429 Too Many Requests", "too many requests are waiting"),
         Reply::PositionGone { oldest } => {
             Response::text("410 Gone", format!("this node has only the changes after position {}: read the keys again", oldest.0))
         }
