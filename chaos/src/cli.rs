@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use sim::{FaultKind, Less, Profile};
+use sim::{FaultKind, Omissions, Profile};
 
 use crate::sim::seeds::Seeds;
 
@@ -94,13 +94,13 @@ pub(crate) struct SimArgs {
     #[arg(long, value_name = "COUNT", conflicts_with = "seed")]
     pub(crate) jobs: Option<NonZeroUsize>,
     #[command(flatten)]
-    pub(crate) less: LessArgs,
+    pub(crate) omissions: OmissionArgs,
 }
 
 /// What `--shrink` prints, to run the smaller plan again.
 #[derive(Args)]
 #[command(next_help_heading = "Part of a run, as --shrink prints it")]
-pub(crate) struct LessArgs {
+pub(crate) struct OmissionArgs {
     /// Without these kinds of faults
     #[arg(long, value_name = "KIND,...", value_delimiter = ',', value_parser = fault_kind, requires = "seed", conflicts_with = "seeds")]
     pub(crate) without: Vec<FaultKind>,
@@ -118,9 +118,9 @@ pub(crate) struct LessArgs {
     pub(crate) end: Option<Duration>,
 }
 
-impl LessArgs {
-    pub(crate) fn less(&self) -> Less {
-        Less {
+impl OmissionArgs {
+    pub(crate) fn omissions(&self) -> Omissions {
+        Omissions {
             without: self.without.iter().copied().collect(),
             faults: self.faults.as_ref().map(|numbers| numbers.0.clone()),
             clerks: self.clerks,

@@ -81,7 +81,7 @@ pub(crate) enum LinkFault {
 /// An error in the text of a fault.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct BadWords(String);
+pub(crate) struct ParseFaultError(String);
 
 /// All faults: name and syntax.
 pub(crate) const ALL: [(&str, &str); 22] = [
@@ -118,14 +118,16 @@ const TRUNCATE_BYTES: u64 = 512;
 const DRAWS: u64 = 16;
 
 impl Fault {
-    pub(crate) fn parse<W: AsRef<str>>(words: &[W]) -> Result<Fault, BadWords> {
+    pub(crate) fn parse<W: AsRef<str>>(words: &[W]) -> Result<Fault, ParseFaultError> {
         let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
-        let Some((name, rest)) = words.split_first() else { return Err(BadWords("no fault is given, for example `kill leader`".into())) };
+        let Some((name, rest)) = words.split_first() else {
+            return Err(ParseFaultError("no fault is given, for example `kill leader`".into()));
+        };
         let Some((_, usage)) = ALL.iter().find(|(known, _)| known == name) else {
             let known: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
-            return Err(BadWords(format!("no fault {name}: there are {}", known.join(", "))));
+            return Err(ParseFaultError(format!("no fault {name}: there are {}", known.join(", "))));
         };
-        Fault::parse_rest(name, rest).map_err(|why| BadWords(format!("{}: {why}; usage: {usage}", words.join(" "))))
+        Fault::parse_rest(name, rest).map_err(|why| ParseFaultError(format!("{}: {why}; usage: {usage}", words.join(" "))))
     }
 
     fn parse_rest(name: &str, rest: &[&str]) -> Result<Fault, String> {
@@ -347,7 +349,7 @@ impl fmt::Display for LinkFault {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Fault, BadWords> {
+    fn parse(line: &str) -> Result<Fault, ParseFaultError> {
         Fault::parse(&line.split(' ').collect::<Vec<_>>())
     }
 

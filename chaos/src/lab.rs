@@ -6,17 +6,17 @@
 mod counter; // M-R: a counter that everybody increments
 mod generic; // K-A, K-B: appends that must all be there, once and in order
 mod lock; // M-L: a lock made of conditional puts
+mod parameters;
 mod partition; // K-A6, M-K5: one partition, step by step
 mod puts; // M-K: conditional puts of one key
-mod stage; // a cluster, its network and the history of all calls
-mod terms; // the parameters of a case
+mod stage; // a cluster, its network and the history of all calls // the parameters of a case
 
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use self::terms::{Length, MaxLog, NEVER, Terms};
+use self::parameters::{Length, MaxLog, NEVER, Parameters};
 use crate::ending::{Ending, Failure};
 
 #[derive(Args)]
@@ -32,8 +32,8 @@ pub(crate) struct LabArgs {
 }
 
 enum Driver {
-    Appends(Terms),
-    Fight(Terms),
+    Appends(Parameters),
+    Fight(Parameters),
     OneKey,
     OnePartition { conditional: bool },
     LeaderFailure,
@@ -44,19 +44,19 @@ enum Driver {
 const LABS: MaxLog = Some(1000);
 
 /// Clients, servers, unreliable, restarts, partitions, random keys, limit on the log.
-const fn terms(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Terms {
+const fn parameters(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Parameters {
     let [unreliable, restarts, partitions, random_keys] = flags;
-    Terms { clients, servers, unreliable, restarts, partitions, random_keys, max_log }
+    Parameters { clients, servers, unreliable, restarts, partitions, random_keys, max_log }
 }
 
 /// Of K-A and K-B.
 const fn appends(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Driver {
-    Driver::Appends(terms(clients, servers, flags, max_log))
+    Driver::Appends(parameters(clients, servers, flags, max_log))
 }
 
 /// Of M-K.
 const fn fight(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Driver {
-    Driver::Fight(terms(clients, servers, flags, max_log))
+    Driver::Fight(parameters(clients, servers, flags, max_log))
 }
 
 const N: bool = false;
@@ -124,8 +124,8 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Ending, Failure> {
     };
     let start = Instant::now();
     let told = match driver {
-        Driver::Appends(terms) => generic::run(terms, length(5), seed)?,
-        Driver::Fight(terms) => puts::run(terms, length(1), seed)?,
+        Driver::Appends(parameters) => generic::run(parameters, length(5), seed)?,
+        Driver::Fight(parameters) => puts::run(parameters, length(1), seed)?,
         Driver::OneKey => generic::one_key(seed)?,
         Driver::OnePartition { conditional } => partition::one_partition(*conditional, seed)?,
         Driver::LeaderFailure => counter::leader_failure(seed)?,

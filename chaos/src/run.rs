@@ -10,6 +10,7 @@ mod clients; // a thread and a Clerk each
 mod events; // what clients did and saw besides the history
 mod findings; // problems outside the history
 mod finish; // the checks after the last fault
+mod history_stats; // statistics of a history
 mod leases; // whether keys ended with their leases, and watchers saw it
 mod locks; // whether a lock had one holder at a time
 mod memory; // reads from the memory of clients
@@ -17,7 +18,6 @@ mod observer; // records the leaders
 pub(crate) mod perform; // one call
 mod plan; // the schedule of faults
 mod scenario; // the settings of a run
-mod sight; // statistics of a history
 mod verdict; // the result of a run
 mod workload; // the calls of the clients
 

@@ -4,7 +4,7 @@
 //! position, and only the positions and the clock remain to be compared. Appends that no read shows come after all reads.
 
 use crate::history::Call;
-use crate::model::{Does, Event, Key, Prepared};
+use crate::model::{Action, Event, Key, Prepared};
 use crate::order;
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
@@ -72,8 +72,8 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
     let mut longest: Option<usize> = None;
     for (index, event) in events.iter().enumerate() {
         match event.does {
-            Does::Append { value, .. } if !value.is_empty() => words.push((value.to_vec(), By::Event(index))),
-            Does::Read { found, .. } if found != Some(b"") => {
+            Action::Append { value, .. } if !value.is_empty() => words.push((value.to_vec(), By::Event(index))),
+            Action::Read { found, .. } if found != Some(b"") => {
                 if longest.is_none_or(|longest| len(&events[longest]) < len(event)) {
                     longest = Some(index);
                 }
@@ -96,7 +96,7 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
 
 fn found<'h>(event: &Event<'h>) -> &'h [u8] {
     match event.does {
-        Does::Read { found, .. } => found.unwrap_or_default(),
+        Action::Read { found, .. } => found.unwrap_or_default(),
         _ => b"",
     }
 }
@@ -127,7 +127,7 @@ impl Case<'_, '_> {
             ranked.push((2 * place + 1, *index));
         }
         for (index, event) in self.events.iter().enumerate() {
-            if let Does::Append { .. } = event.does {
+            if let Action::Append { .. } = event.does {
                 if !shown[index] && !event.maybe {
                     ranked.push((2 * order.len() + 1, index));
                 }
@@ -174,7 +174,7 @@ impl Case<'_, '_> {
 
     fn word(&self, append: usize) -> String {
         match self.events[append].does {
-            Does::Append { value, .. } => show(value),
+            Action::Append { value, .. } => show(value),
             _ => String::new(),
         }
     }
@@ -207,7 +207,7 @@ impl Case<'_, '_> {
     /// `behind` comes after `ahead` in the order that the reads show, but had returned before `ahead` was called.
     fn late(&self, order: &[(usize, usize)], shown: &[bool], behind: usize, ahead: usize) -> Box<Violation> {
         let [last, first] = [behind, ahead].map(|index| &self.events[index]);
-        let is_append = |event: &Event<'_>| matches!(event.does, Does::Append { .. });
+        let is_append = |event: &Event<'_>| matches!(event.does, Action::Append { .. });
         let mut ops = vec![first.id, last.id];
         let mut why = vec![Explanation::Before(last.id, first.id)];
         let anomaly = match (is_append(last), is_append(first)) {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::broken::{self, Broken};
 use crate::explain::explain;
 use crate::history::History;
-use crate::model::{Does, Event, Key, Prepared};
+use crate::model::{Action, Event, Key, Prepared};
 use crate::search::{Search, search};
 use crate::verdict::{Anomaly, GaveUp, Verdict, Violation};
 use crate::witness::{Witness, witness};
@@ -122,7 +122,7 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
     let mut ends = begins.clone();
     for event in &prepared.events {
         match &event.does {
-            Does::Scan { from, to, .. } if from < to => (begins[*from], ends[*to - 1]) = (begins[*from] + 1, ends[*to - 1] + 1),
+            Action::Scan { from, to, .. } if from < to => (begins[*from], ends[*to - 1]) = (begins[*from] + 1, ends[*to - 1] + 1),
             does => does.parts().windows(2).for_each(|pair| join(pair[0].key().expect("one key"), pair[1].key().expect("one key"))),
         }
     }
@@ -135,8 +135,8 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
     }
     // The group of an event, and the end of a range with its keys.
     let place = |event: &Event<'_>| match &event.does {
-        Does::Scan { from, to, .. } => (from < to).then(|| (first(&links, *from), *to)),
-        does => does.parts().iter().filter_map(Does::key).max().map(|key| (first(&links, key), key + 1)),
+        Action::Scan { from, to, .. } => (from < to).then(|| (first(&links, *from), *to)),
+        does => does.parts().iter().filter_map(Action::key).max().map(|key| (first(&links, key), key + 1)),
     };
     let several = prepared.events.iter().filter(|event| event.does.key().is_none());
     let mut groups: BTreeMap<Key, (Key, Vec<Event<'_>>)> =

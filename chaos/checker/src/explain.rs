@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::Limits;
 use crate::history::Call;
 use crate::mixed::Mixed;
-use crate::model::{Does, Event, Key, Prepared};
+use crate::model::{Action, Event, Key, Prepared};
 use crate::search::{Search, search};
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation, show, show_value};
 
@@ -75,9 +75,9 @@ fn until<'h>(events: &[Event<'h>], moment: u64) -> Vec<Event<'h>> {
 /// An event that has not returned: reads do not count, and writes may have happened.
 fn maybe<'h>(event: &Event<'h>) -> Option<Event<'h>> {
     let does = match event.does.clone() {
-        does if does.only_reads() && !matches!(does, Does::Cas { .. } | Does::Delete { .. }) => return None,
-        Does::Delete { key, .. } => Does::Delete { key, existed: None },
-        Does::Cas { key, expect, value, .. } => Does::Cas { key, expect, value, swapped: None },
+        does if does.only_reads() && !matches!(does, Action::Cas { .. } | Action::Delete { .. }) => return None,
+        Action::Delete { key, .. } => Action::Delete { key, existed: None },
+        Action::Cas { key, expect, value, .. } => Action::Cas { key, expect, value, swapped: None },
         does => does,
     };
     Some(Event { end: u64::MAX, maybe: true, does, ..event.clone() })
@@ -100,20 +100,20 @@ fn relaxed<'h>(events: &[Event<'h>], which: Range<usize>, culprit: usize) -> Opt
 }
 
 /// The value that an operation found when it took effect, according to its answer.
-fn saw<'h>(does: &Does<'h>) -> Option<Option<&'h [u8]>> {
+fn saw<'h>(does: &Action<'h>) -> Option<Option<&'h [u8]>> {
     match does {
-        Does::Read { found, .. } => Some(*found),
-        Does::Cas { expect, swapped: Some(true), .. } => Some(*expect),
+        Action::Read { found, .. } => Some(*found),
+        Action::Cas { expect, swapped: Some(true), .. } => Some(*expect),
         _ => None,
     }
 }
 
 /// Whether the key can have this value after the operation.
-fn leaves(does: &Does<'_>, value: Option<&[u8]>) -> bool {
+fn leaves(does: &Action<'_>, value: Option<&[u8]>) -> bool {
     match (does, value) {
-        (Does::Put { value: left, .. } | Does::Cas { value: left, .. }, Some(value)) => left == &value,
-        (Does::Append { value: end, .. }, Some(value)) => value.ends_with(end),
-        (Does::Delete { .. }, None) => true,
+        (Action::Put { value: left, .. } | Action::Cas { value: left, .. }, Some(value)) => left == &value,
+        (Action::Append { value: end, .. }, Some(value)) => value.ends_with(end),
+        (Action::Delete { .. }, None) => true,
         _ => false,
     }
 }
@@ -157,8 +157,8 @@ fn name(
             }
             ops.extend(from.map(|event| event.id));
             // Two compare-and-swaps replaced the same value: the second one cannot have found it.
-            let rival = known().find(|event| matches!(event.does, Does::Cas { .. }) && saw(&event.does) == Some(value));
-            if let (Some(rival), Does::Cas { .. }) = (rival, &end.does) {
+            let rival = known().find(|event| matches!(event.does, Action::Cas { .. }) && saw(&event.does) == Some(value));
+            if let (Some(rival), Action::Cas { .. }) = (rival, &end.does) {
                 ops.push(rival.id);
                 why.push(Explanation::Of(culprit, format!("found {} and put another value in its place", show_value(value))));
                 why.push(Explanation::Of(rival.id, "did the same".into()));
@@ -178,7 +178,7 @@ fn name(
                 break 'name Anomaly::NonMonotonicRead;
             }
         }
-        if let Does::Many(parts) = &end.does {
+        if let Action::Many(parts) = &end.does {
             // Another transaction has found and replaced the same value.
             let replaced = |event: &Event<'_>, key: Key, value| {
                 event.does.on(key).any(|part| saw(part) == Some(value)) && event.does.on(key).any(|part| !part.only_reads())
@@ -239,14 +239,14 @@ fn own<'h>(prepared: &Prepared<'h>, key: Key) -> Vec<Event<'h>> {
     prepared.of_key(key, &own)
 }
 
-fn items<'a, 'h>(does: &'a Does<'h>) -> &'a [(Key, &'h [u8])] {
+fn items<'a, 'h>(does: &'a Action<'h>) -> &'a [(Key, &'h [u8])] {
     match does {
-        Does::Scan { items, .. } => items,
+        Action::Scan { items, .. } => items,
         _ => &[],
     }
 }
 
-fn writes(does: &Does<'_>, (key, value): &(Key, &[u8])) -> bool {
+fn writes(does: &Action<'_>, (key, value): &(Key, &[u8])) -> bool {
     does.on(*key).any(|part| leaves(part, Some(value)))
 }
 

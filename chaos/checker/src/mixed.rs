@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use crate::append::{By, Words};
 use crate::history::Call;
-use crate::model::{Does, Event, Key, Prepared, over_before};
+use crate::model::{Action, Event, Key, Prepared, over_before};
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
 
@@ -32,8 +32,10 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let mut words = Vec::new();
         for (index, event) in events.iter().enumerate() {
             match event.does {
-                Does::Put { value, .. } | Does::Append { value, .. } if !value.is_empty() => words.push((value.to_vec(), By::Event(index))),
-                Does::Read { found, .. } if found != Some(b"") => {}
+                Action::Put { value, .. } | Action::Append { value, .. } if !value.is_empty() => {
+                    words.push((value.to_vec(), By::Event(index)))
+                }
+                Action::Read { found, .. } if found != Some(b"") => {}
                 _ => return None,
             }
         }
@@ -51,25 +53,25 @@ impl<'a, 'h> Mixed<'a, 'h> {
     }
 
     fn is_put(&self, index: usize) -> bool {
-        matches!(self.events[index].does, Does::Put { .. })
+        matches!(self.events[index].does, Action::Put { .. })
     }
 
     fn found(&self, index: usize) -> &'h [u8] {
         match self.events[index].does {
-            Does::Read { found, .. } => found.unwrap_or_default(),
+            Action::Read { found, .. } => found.unwrap_or_default(),
             _ => b"",
         }
     }
 
     fn word(&self, index: usize) -> String {
         match self.events[index].does {
-            Does::Put { value, .. } | Does::Append { value, .. } => show(value),
+            Action::Put { value, .. } | Action::Append { value, .. } => show(value),
             _ => String::new(),
         }
     }
 
     fn reads(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.events.len()).filter(|index| matches!(self.events[*index].does, Does::Read { .. }))
+        (0..self.events.len()).filter(|index| matches!(self.events[*index].does, Action::Read { .. }))
     }
 
     /// The writes that a read shows, if they are unambiguous.
@@ -217,7 +219,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         }
         // The writes that were called after the put had returned, and had returned before the read was called.
         let is_missing = |write: &usize| {
-            !matches!(self.events[*write].does, Does::Read { .. })
+            !matches!(self.events[*write].does, Action::Read { .. })
                 && self.over(*write, read)
                 && base.is_none_or(|base| self.over(base, *write))
                 && !shown.contains(write)

@@ -11,7 +11,7 @@ pub(crate) type Key = usize;
 
 /// The effect of an operation, including its answer.
 #[derive(Clone, Debug)]
-pub(crate) enum Does<'h> {
+pub(crate) enum Action<'h> {
     Read {
         key: Key,
         found: Option<&'h [u8]>,
@@ -42,39 +42,39 @@ pub(crate) enum Does<'h> {
         swapped: Option<bool>,
     },
     /// Several at one moment, each on one key: first what reads, then what writes. A check that did not hold is a cas that did not swap.
-    Many(Vec<Does<'h>>),
+    Many(Vec<Action<'h>>),
 }
 
-impl<'h> Does<'h> {
+impl<'h> Action<'h> {
     /// Itself, or what it consists of.
-    pub(crate) fn parts(&self) -> &[Does<'h>] {
-        if let Does::Many(parts) = self { parts } else { std::slice::from_ref(self) }
+    pub(crate) fn parts(&self) -> &[Action<'h>] {
+        if let Action::Many(parts) = self { parts } else { std::slice::from_ref(self) }
     }
 
     /// The parts on a key. A scan has none.
-    pub(crate) fn on(&self, key: Key) -> impl Iterator<Item = &Does<'h>> {
+    pub(crate) fn on(&self, key: Key) -> impl Iterator<Item = &Action<'h>> {
         self.parts().iter().filter(move |part| part.key() == Some(key))
     }
 
     pub(crate) fn key(&self) -> Option<Key> {
         match self {
-            Does::Scan { .. } | Does::Many(_) => None,
-            Does::Read { key, .. }
-            | Does::Put { key, .. }
-            | Does::Append { key, .. }
-            | Does::Delete { key, .. }
-            | Does::Cas { key, .. } => Some(*key),
+            Action::Scan { .. } | Action::Many(_) => None,
+            Action::Read { key, .. }
+            | Action::Put { key, .. }
+            | Action::Append { key, .. }
+            | Action::Delete { key, .. }
+            | Action::Cas { key, .. } => Some(*key),
         }
     }
 
     /// The anomaly if the answer of this conditional write is impossible.
     pub(crate) fn wrong_condition(&self) -> Option<Anomaly> {
         match *self {
-            Does::Cas { swapped: Some(swapped), .. } => Some(Anomaly::WrongCas { swapped }),
-            Does::Delete { existed: Some(existed), .. } => Some(Anomaly::WrongDelete { existed }),
-            Does::Many(ref parts) if parts.iter().any(|part| !part.only_reads()) => Some(Anomaly::WrongCheck { held: true }),
-            Does::Many(ref parts) => {
-                parts.iter().any(|part| matches!(part, Does::Cas { .. })).then_some(Anomaly::WrongCheck { held: false })
+            Action::Cas { swapped: Some(swapped), .. } => Some(Anomaly::WrongCas { swapped }),
+            Action::Delete { existed: Some(existed), .. } => Some(Anomaly::WrongDelete { existed }),
+            Action::Many(ref parts) if parts.iter().any(|part| !part.only_reads()) => Some(Anomaly::WrongCheck { held: true }),
+            Action::Many(ref parts) => {
+                parts.iter().any(|part| matches!(part, Action::Cas { .. })).then_some(Anomaly::WrongCheck { held: false })
             }
             _ => None,
         }
@@ -83,10 +83,11 @@ impl<'h> Does<'h> {
     /// Whether an operation with this answer changes nothing.
     pub(crate) fn only_reads(&self) -> bool {
         match self {
-            Does::Many(parts) => parts.iter().all(Does::only_reads),
-            Does::Read { .. } | Does::Scan { .. } | Does::Delete { existed: Some(false), .. } | Does::Cas { swapped: Some(false), .. } => {
-                true
-            }
+            Action::Many(parts) => parts.iter().all(Action::only_reads),
+            Action::Read { .. }
+            | Action::Scan { .. }
+            | Action::Delete { existed: Some(false), .. }
+            | Action::Cas { swapped: Some(false), .. } => true,
             _ => false,
         }
     }
@@ -104,7 +105,7 @@ pub(crate) struct Event<'h> {
     pub(crate) maybe: bool,
     pub(crate) position: Option<u64>,
     pub(crate) version: Option<u64>,
-    pub(crate) does: Does<'h>,
+    pub(crate) does: Action<'h>,
 }
 
 impl Event<'_> {
@@ -149,14 +150,14 @@ impl<'h> Prepared<'h> {
         if crate::broken::is(crate::broken::Broken::KeyDropped) {
             events.retain(|event| event.does.parts().iter().all(|part| part.key().is_none_or(|key| key + 1 < keys.len())));
         }
-        let scans = (0..events.len()).filter(|index| matches!(events[*index].does, Does::Scan { .. })).collect();
+        let scans = (0..events.len()).filter(|index| matches!(events[*index].does, Action::Scan { .. })).collect();
         Prepared { history, keys, events, scans }
     }
 
     /// The write whose value has the longest common prefix with `found`: if `found` was never written, it may be that value, damaged.
     pub(crate) fn most_like(&self, key: Key, found: &[u8]) -> Option<usize> {
-        let same = |does: &Does<'_>| match does {
-            Does::Put { value, .. } | Does::Append { value, .. } | Does::Cas { value, .. } => common(value, found),
+        let same = |does: &Action<'_>| match does {
+            Action::Put { value, .. } | Action::Append { value, .. } | Action::Cas { value, .. } => common(value, found),
             _ => 0,
         };
         let writes = self.events.iter().flat_map(|event| event.does.on(key).map(|part| (same(part), event.id)));
@@ -168,7 +169,7 @@ impl<'h> Prepared<'h> {
     pub(crate) fn by_key(&self) -> Vec<Vec<usize>> {
         let mut by_key = vec![Vec::new(); self.keys.len()];
         for (index, event) in self.events.iter().enumerate() {
-            for key in event.does.parts().iter().filter_map(Does::key) {
+            for key in event.does.parts().iter().filter_map(Action::key) {
                 if by_key[key].last() != Some(&index) {
                     by_key[key].push(index);
                 }
@@ -181,13 +182,13 @@ impl<'h> Prepared<'h> {
     /// all scans may not fit into memory. Two kinds of checks are left out: those that did not hold, and those of transactions without an answer.
     pub(crate) fn of_key(&self, key: Key, own: &[usize]) -> Vec<Event<'h>> {
         let scans = self.scans.iter().copied().filter(|index| match &self.events[*index].does {
-            Does::Scan { from, to, .. } => (*from..*to).contains(&key),
+            Action::Scan { from, to, .. } => (*from..*to).contains(&key),
             _ => false,
         });
         let mut indexes: Vec<usize> = own.iter().copied().chain(scans).collect();
         indexes.sort_unstable();
         let is_left_out = |event: &Event<'_>, part: &Event<'_>| {
-            event.does.key().is_none() && (matches!(part.does, Does::Cas { .. }) || event.end == u64::MAX && part.does.only_reads())
+            event.does.key().is_none() && (matches!(part.does, Action::Cas { .. }) || event.end == u64::MAX && part.does.only_reads())
         };
         let at_key = |index: usize| self.events[index].at_key(key).filter(move |part| !is_left_out(&self.events[index], part));
         indexes.into_iter().flat_map(at_key).collect()
@@ -198,9 +199,9 @@ impl<'h> Event<'h> {
     /// What it does on one key: a scan reads it.
     pub(crate) fn at_key(&self, key: Key) -> impl Iterator<Item = Event<'h>> {
         let read = match &self.does {
-            Does::Scan { items, .. } => {
+            Action::Scan { items, .. } => {
                 let found = items.binary_search_by_key(&key, |(key, _)| *key).ok().map(|place| items[place].1);
-                Some(Does::Read { key, found })
+                Some(Action::Read { key, found })
             }
             _ => None,
         };
@@ -208,7 +209,7 @@ impl<'h> Event<'h> {
     }
 
     /// The same, but only this part of it.
-    pub(crate) fn part(&self, does: Does<'h>) -> Event<'h> {
+    pub(crate) fn part(&self, does: Action<'h>) -> Event<'h> {
         Event { does, ..*self }
     }
 }
@@ -227,15 +228,15 @@ fn event<'h>(history: &'h History, keys: &[&[u8]], places: &HashMap<&[u8], Key>,
         Some(Answer::Flag(flag)) => Some(*flag),
         _ => None,
     };
-    let read = |(key, found): (&[u8], Option<&'h [u8]>)| Does::Read { key: place(key), found };
+    let read = |(key, found): (&[u8], Option<&'h [u8]>)| Action::Read { key: place(key), found };
     let write = |write: &'h Call| match write {
-        Call::Put { key, value } => Does::Put { key: place(key), value },
-        Call::Append { key, value } => Does::Append { key: place(key), value },
-        Call::Delete { key } => Does::Delete { key: place(key), existed: None },
+        Call::Put { key, value } => Action::Put { key: place(key), value },
+        Call::Append { key, value } => Action::Append { key: place(key), value },
+        Call::Delete { key } => Action::Delete { key: place(key), existed: None },
         _ => unreachable!("`History::push` lets no such transaction in"),
     };
     let does = match (&op.call, answer) {
-        (Call::Get { key }, Some(Answer::Value(found))) => Does::Read { key: place(key), found: found.as_deref() },
+        (Call::Get { key }, Some(Answer::Value(found))) => Action::Read { key: place(key), found: found.as_deref() },
         (Call::Scan { from, to, limit }, Some(Answer::List(items))) => {
             let items: Vec<(Key, &[u8])> = items.iter().map(|(key, value)| (place(key), &value[..])).collect();
             let from = from.as_deref().map_or(0, bound);
@@ -244,23 +245,23 @@ fn event<'h>(history: &'h History, keys: &[&[u8]], places: &HashMap<&[u8], Key>,
                 Some(limit) if *limit == items.len() as u64 => items.last().map_or(from, |(key, _)| key + 1),
                 _ => to.as_deref().map_or(keys.len(), bound),
             };
-            Does::Scan { from, to: to.max(from), items }
+            Action::Scan { from, to: to.max(from), items }
         }
         (Call::GetMany { keys }, Some(Answer::List(items))) => {
             let found = |key: &[u8]| items.iter().find(|(found, _)| found == key).map(|(_, value)| &value[..]);
-            Does::Many(keys.iter().map(|key| read((key, found(key)))).collect())
+            Action::Many(keys.iter().map(|key| read((key, found(key)))).collect())
         }
         (Call::Transaction { checks, .. }, Some(Answer::CheckFailed(failed))) => {
             let (key, expect) = &checks[*failed];
-            let differs = Does::Cas { key: place(key), expect: expect.as_deref(), value: b"", swapped: Some(false) };
-            Does::Many(checks[..*failed].iter().map(|(key, value)| read((key, value.as_deref()))).chain([differs]).collect())
+            let differs = Action::Cas { key: place(key), expect: expect.as_deref(), value: b"", swapped: Some(false) };
+            Action::Many(checks[..*failed].iter().map(|(key, value)| read((key, value.as_deref()))).chain([differs]).collect())
         }
         (Call::Transaction { checks, writes }, _) => {
-            Does::Many(checks.iter().map(|(key, value)| read((key, value.as_deref()))).chain(writes.iter().map(write)).collect())
+            Action::Many(checks.iter().map(|(key, value)| read((key, value.as_deref()))).chain(writes.iter().map(write)).collect())
         }
         (Call::Put { .. } | Call::Append { .. }, _) => write(&op.call),
-        (Call::Delete { key }, _) => Does::Delete { key: place(key), existed: flag },
-        (Call::Cas { key, expect, value }, _) => Does::Cas { key: place(key), expect: expect.as_deref(), value, swapped: flag },
+        (Call::Delete { key }, _) => Action::Delete { key: place(key), existed: flag },
+        (Call::Cas { key, expect, value }, _) => Action::Cas { key: place(key), expect: expect.as_deref(), value, swapped: flag },
         (Call::Get { .. } | Call::GetMany { .. } | Call::Scan { .. }, _) => unreachable!("`History::push` lets no such answer in"),
     };
     let unknown = answer.is_none();
@@ -343,27 +344,27 @@ impl Model {
     }
 
     /// Applies an operation, if its answer is possible in this state.
-    pub(crate) fn apply(&mut self, does: &Does<'_>) -> Option<Undo> {
+    pub(crate) fn apply(&mut self, does: &Action<'_>) -> Option<Undo> {
         match *does {
-            Does::Read { key, found } => (self.value(key) == found).then(|| self.same(key)),
-            Does::Scan { from, to, ref items } => self.scan_differs(from, to, items, |_| false).is_none().then(|| self.same(from)),
-            Does::Put { key, value } => Some(self.put(key, Some(value))),
-            Does::Append { key, value } => Some(self.append(key, value)),
-            Does::Delete { key, existed } => {
+            Action::Read { key, found } => (self.value(key) == found).then(|| self.same(key)),
+            Action::Scan { from, to, ref items } => self.scan_differs(from, to, items, |_| false).is_none().then(|| self.same(from)),
+            Action::Put { key, value } => Some(self.put(key, Some(value))),
+            Action::Append { key, value } => Some(self.append(key, value)),
+            Action::Delete { key, existed } => {
                 let exists = self.values[key - self.base].is_some();
                 if existed.is_some_and(|existed| existed != exists) {
                     return None;
                 }
                 Some(if exists { self.put(key, None) } else { self.same(key) })
             }
-            Does::Cas { key, expect, value, swapped } => {
+            Action::Cas { key, expect, value, swapped } => {
                 let swaps = self.value(key) == expect;
                 if swapped.is_some_and(|swapped| swapped != swaps) {
                     return None;
                 }
                 Some(if swaps { self.put(key, Some(value)) } else { self.same(key) })
             }
-            Does::Many(ref parts) => {
+            Action::Many(ref parts) => {
                 let mut done = Vec::new();
                 for part in parts {
                     let Some(undo) = self.apply(part) else {
@@ -450,9 +451,9 @@ mod tests {
     fn a_scan_visits_only_existing_keys() {
         let mut model = Model::new(0..1000);
         for key in 0..1000 {
-            model.apply(&Does::Put { key, value: b"v" }).unwrap();
+            model.apply(&Action::Put { key, value: b"v" }).unwrap();
         }
-        let undo: Vec<Undo> = (1..999).map(|key| model.apply(&Does::Delete { key, existed: Some(true) }).unwrap()).collect();
+        let undo: Vec<Undo> = (1..999).map(|key| model.apply(&Action::Delete { key, existed: Some(true) }).unwrap()).collect();
         let looked_at = Cell::new(0);
         let count = |_| {
             looked_at.set(looked_at.get() + 1);

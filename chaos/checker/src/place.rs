@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use crate::model::{Does, Event, Key, Model, Undo, over_before, spread};
+use crate::model::{Action, Event, Key, Model, Undo, over_before, spread};
 use crate::search::twins;
 
 pub(crate) enum Placed {
@@ -40,12 +40,12 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
     let mut used_hash = 0u128;
     let mut seen = HashSet::new();
     let twin = twins(maybes.iter().copied());
-    let is_cas = |write: usize| matches!(maybes[write].does, Does::Cas { .. });
+    let is_cas = |write: usize| matches!(maybes[write].does, Action::Cas { .. });
     let mut cas_left = (0..maybes.len()).filter(|write| is_cas(*write)).count();
     let mut stuck = (0, None);
     let mut steps = 0;
     let ahead = look_ahead(order);
-    let may_only_append = maybes.iter().all(|maybe| matches!(maybe.does, Does::Append { .. }));
+    let may_only_append = maybes.iter().all(|maybe| matches!(maybe.does, Action::Append { .. }));
     let mut stack = vec![Frame { at: 0, choice: 0, done: None }];
     while let Some(frame) = stack.last_mut() {
         if let Some((write, undo)) = frame.done.take() {
@@ -72,7 +72,7 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
                 continue;
             };
             // The event that will show this append is known, so a wrong position is detected here, not only after all possible later steps.
-            if let (Does::Append { .. }, Ahead::Found(shown, found), true) = (&next.event.does, ahead[frame.at], may_only_append)
+            if let (Action::Append { .. }, Ahead::Found(shown, found), true) = (&next.event.does, ahead[frame.at], may_only_append)
                 && !model.value(key).is_some_and(|value| found.starts_with(value))
             {
                 if stuck.0 <= shown {
@@ -127,10 +127,12 @@ fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Ahead<'h>> {
     let mut ahead = vec![Ahead::Nobody; order.len()];
     for at in (1..order.len()).rev() {
         ahead[at - 1] = match order[at].event.does {
-            Does::Append { .. } => ahead[at],
-            Does::Read { found: Some(found), .. } | Does::Cas { expect: Some(found), swapped: Some(true), .. } => Ahead::Found(at, found),
-            Does::Put { .. } | Does::Delete { .. } => Ahead::Nobody,
-            Does::Read { .. } | Does::Cas { .. } | Does::Scan { .. } | Does::Many(_) => Ahead::Something,
+            Action::Append { .. } => ahead[at],
+            Action::Read { found: Some(found), .. } | Action::Cas { expect: Some(found), swapped: Some(true), .. } => {
+                Ahead::Found(at, found)
+            }
+            Action::Put { .. } | Action::Delete { .. } => Ahead::Nobody,
+            Action::Read { .. } | Action::Cas { .. } | Action::Scan { .. } | Action::Many(_) => Ahead::Something,
         };
     }
     ahead
@@ -138,23 +140,23 @@ fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Ahead<'h>> {
 
 /// Whether an additional write before this event can help. If the event is possible without it, or replaces the value, the write may as well come
 /// later or never.
-fn helps(model: &Model, does: &Does<'_>, ahead: Ahead<'_>) -> bool {
+fn helps(model: &Model, does: &Action<'_>, ahead: Ahead<'_>) -> bool {
     match does {
-        Does::Read { key, found } => model.value(*key) != *found,
-        Does::Delete { key, existed } => existed.is_some_and(|existed| existed != model.value(*key).is_some()),
-        Does::Cas { key, expect, swapped: Some(swapped), .. } => *swapped != (model.value(*key) == *expect),
-        Does::Append { .. } => !matches!(ahead, Ahead::Nobody),
-        Does::Cas { swapped: None, .. } => true,
-        Does::Put { .. } | Does::Scan { .. } | Does::Many(_) => false,
+        Action::Read { key, found } => model.value(*key) != *found,
+        Action::Delete { key, existed } => existed.is_some_and(|existed| existed != model.value(*key).is_some()),
+        Action::Cas { key, expect, swapped: Some(swapped), .. } => *swapped != (model.value(*key) == *expect),
+        Action::Append { .. } => !matches!(ahead, Ahead::Nobody),
+        Action::Cas { swapped: None, .. } => true,
+        Action::Put { .. } | Action::Scan { .. } | Action::Many(_) => false,
     }
 }
 
 /// Whether appends can still turn the value into the one that the event found.
-fn leads_to(model: &Model, key: Key, does: &Does<'_>, ahead: Ahead<'_>) -> bool {
+fn leads_to(model: &Model, key: Key, does: &Action<'_>, ahead: Ahead<'_>) -> bool {
     let needs = match (does, ahead) {
-        (Does::Read { found, .. }, _) => found,
-        (Does::Cas { expect, swapped: Some(true), .. }, _) => expect,
-        (Does::Append { .. }, Ahead::Found(_, found)) => &Some(found),
+        (Action::Read { found, .. }, _) => found,
+        (Action::Cas { expect, swapped: Some(true), .. }, _) => expect,
+        (Action::Append { .. }, Ahead::Found(_, found)) => &Some(found),
         _ => return true,
     };
     match (needs, model.value(key)) {

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use crate::history::Call;
-use crate::model::{Does, Event, Key, Prepared, over_before};
+use crate::model::{Action, Event, Key, Prepared, over_before};
 use crate::verdict::{Anomaly, Explanation, Violation, show_value};
 use crate::{Judged, Refused};
 
@@ -32,13 +32,13 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
     let mut of_value: HashMap<&[u8], usize> = HashMap::new();
     for (index, event) in events.iter().enumerate() {
         match event.does {
-            Does::Put { value, .. } => {
+            Action::Put { value, .. } => {
                 if of_value.insert(value, zones.len()).is_some() {
                     return Judged::NotMine;
                 }
                 zones.push(Zone { write: index, is_read: false, first_over: index, last_called: index });
             }
-            Does::Read { .. } => {}
+            Action::Read { .. } => {}
             _ => return Judged::NotMine,
         }
     }
@@ -56,8 +56,8 @@ impl<'h> Case<'_, 'h> {
 
     fn found(&self, event: usize) -> Option<&'h [u8]> {
         match self.events[event].does {
-            Does::Read { found, .. } => found,
-            Does::Put { value, .. } => Some(value),
+            Action::Read { found, .. } => found,
+            Action::Put { value, .. } => Some(value),
             _ => None,
         }
     }
@@ -65,7 +65,7 @@ impl<'h> Case<'_, 'h> {
     fn judge(&self, zones: &mut Vec<Zone>, of_value: &HashMap<&[u8], usize>, refused: &[Refused<'_>]) -> Option<Box<Violation>> {
         let mut last_absent: Option<usize> = None;
         for (index, event) in self.events.iter().enumerate() {
-            let Does::Read { found, .. } = event.does else { continue };
+            let Action::Read { found, .. } = event.does else { continue };
             let Some(value) = found else {
                 last_absent = Some(index); // events are in order of their calls
                 continue;

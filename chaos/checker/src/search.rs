@@ -9,7 +9,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Range;
 
 use crate::Limits;
-use crate::model::{Does, Event, Key, Model, Undo, over_before, spread};
+use crate::model::{Action, Event, Key, Model, Undo, over_before, spread};
 
 pub(crate) enum Search {
     Fits,
@@ -20,9 +20,9 @@ pub(crate) enum Search {
 
 /// The keys are hashes already.
 #[derive(Default)]
-struct AsIs(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for AsIs {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -70,7 +70,7 @@ impl<'e, 'h> Left<'e, 'h> {
         let count = events.len();
         let mut next_read = vec![count; count + 1];
         for index in (0..count).rev() {
-            next_read[index] = if matches!(events[index].does, Does::Read { .. }) { index } else { next_read[index + 1] };
+            next_read[index] = if matches!(events[index].does, Action::Read { .. }) { index } else { next_read[index + 1] };
         }
         let maybes: Vec<usize> = (0..count).filter(|index| events[*index].maybe).collect();
         let mut twin = vec![None; count];
@@ -128,7 +128,7 @@ impl<'e, 'h> Left<'e, 'h> {
             read = next_read[read + 1];
         }
         match self.events.get(read).map(|event| &event.does) {
-            Some(Does::Read { key, found }) => {
+            Some(Action::Read { key, found }) => {
                 model.value(*key).is_some_and(|value| !found.unwrap_or_default().starts_with(value) || found.is_none())
             }
             _ => false,
@@ -176,19 +176,19 @@ impl<'e, 'h> Left<'e, 'h> {
 }
 
 /// Whether the new value may not begin with the old one.
-fn resets(does: &Does<'_>) -> bool {
-    does.parts().iter().any(|part| matches!(part, Does::Put { .. } | Does::Delete { .. } | Does::Cas { .. }))
+fn resets(does: &Action<'_>) -> bool {
+    does.parts().iter().any(|part| matches!(part, Action::Put { .. } | Action::Delete { .. } | Action::Cas { .. }))
 }
 
 /// For each write, the last earlier one with the same effect.
 pub(crate) fn twins<'e, 'h: 'e>(writes: impl Iterator<Item = &'e Event<'h>>) -> Vec<Option<usize>> {
     let mut last = HashMap::new();
-    let does = |does: &Does<'h>| match *does {
-        Does::Put { key, value } => Some((0, key, None, value)),
-        Does::Append { key, value } => Some((1, key, None, value)),
-        Does::Delete { key, .. } => Some((2, key, None, &b""[..])),
-        Does::Cas { key, expect, value, .. } => Some((3, key, expect, value)),
-        Does::Read { .. } | Does::Scan { .. } | Does::Many(_) => None,
+    let does = |does: &Action<'h>| match *does {
+        Action::Put { key, value } => Some((0, key, None, value)),
+        Action::Append { key, value } => Some((1, key, None, value)),
+        Action::Delete { key, .. } => Some((2, key, None, &b""[..])),
+        Action::Cas { key, expect, value, .. } => Some((3, key, expect, value)),
+        Action::Read { .. } | Action::Scan { .. } | Action::Many(_) => None,
     };
     writes.enumerate().map(|(place, write)| does(&write.does).and_then(|does| last.insert(does, place))).collect()
 }
@@ -197,7 +197,7 @@ pub(crate) fn twins<'e, 'h: 'e>(writes: impl Iterator<Item = &'e Event<'h>>) -> 
 pub(crate) fn search(events: &[Event<'_>], keys: Range<Key>, limits: &Limits) -> Search {
     let mut left = Left::new(events, keys.len() == 1);
     let mut model = Model::new(keys);
-    let mut seen: HashSet<u128, BuildHasherDefault<AsIs>> = HashSet::default();
+    let mut seen: HashSet<u128, BuildHasherDefault<IdentityHasher>> = HashSet::default();
     let (first, mut steps) = left.frame(&mut model);
     let mut held = first.candidates.len();
     let mut stack = vec![first];
@@ -251,7 +251,7 @@ mod tests {
 
     fn put(call: u64, end: u64, value: &[u8]) -> Event<'_> {
         let maybe = end == u64::MAX;
-        Event { id: 0, call, end, maybe, position: None, version: None, does: Does::Put { key: 0, value } }
+        Event { id: 0, call, end, maybe, position: None, version: None, does: Action::Put { key: 0, value } }
     }
 
     fn fits(found: &Search) -> bool {

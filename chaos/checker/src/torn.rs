@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use crate::model::{Does, Event, Key, Prepared};
+use crate::model::{Action, Event, Key, Prepared};
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 
 /// What the writes of a history can leave under its keys.
@@ -24,11 +24,11 @@ impl<'e, 'h> Writes<'e, 'h> {
         for event in &prepared.events {
             for part in event.does.parts() {
                 match *part {
-                    Does::Put { key, value } | Does::Cas { key, value, swapped: None | Some(true), .. } => {
+                    Action::Put { key, value } | Action::Cas { key, value, swapped: None | Some(true), .. } => {
                         writes.of_value.entry((key, value)).and_modify(|write| *write = None).or_insert(Some(event));
                     }
-                    Does::Append { key, .. } => writes.is_appended[key] = true,
-                    Does::Delete { key, .. } => writes.is_deleted[key] = true,
+                    Action::Append { key, .. } => writes.is_appended[key] = true,
+                    Action::Delete { key, .. } => writes.is_deleted[key] = true,
                     _ => {}
                 }
             }
@@ -53,11 +53,11 @@ pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
     let writes = Writes::new(prepared);
     reads().find_map(|read| {
         items(&read.does).into_iter().find_map(|(key, value)| {
-            let transaction = writes.of(key, value).filter(|write| matches!(write.does, Does::Many(_)))?;
+            let transaction = writes.of(key, value).filter(|write| matches!(write.does, Action::Many(_)))?;
             let is_torn = |(other, old): &(Key, Option<&[u8]>)| {
-                let replaces = |part: &Does<'_>| match part {
-                    Does::Put { value, .. } => Some(*value) != *old,
-                    Does::Delete { .. } => old.is_some(),
+                let replaces = |part: &Action<'_>| match part {
+                    Action::Put { value, .. } => Some(*value) != *old,
+                    Action::Delete { .. } => old.is_some(),
                     _ => false,
                 };
                 shown(&read.does, *other) == Some(*old) && transaction.does.on(*other).any(replaces) && writes.is_never_again(*other, *old)
@@ -77,22 +77,22 @@ pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
 }
 
 /// The key and the value that a part has found.
-fn found<'h>(part: &Does<'h>) -> Option<(Key, Option<&'h [u8]>)> {
-    if let Does::Read { key, found } = *part { Some((key, found)) } else { None }
+fn found<'h>(part: &Action<'h>) -> Option<(Key, Option<&'h [u8]>)> {
+    if let Action::Read { key, found } = *part { Some((key, found)) } else { None }
 }
 
 /// The keys that a read found, with their values.
-fn items<'h>(does: &Does<'h>) -> Vec<(Key, &'h [u8])> {
+fn items<'h>(does: &Action<'h>) -> Vec<(Key, &'h [u8])> {
     match does {
-        Does::Scan { items, .. } => items.clone(),
+        Action::Scan { items, .. } => items.clone(),
         does => does.parts().iter().filter_map(found).filter_map(|(key, value)| Some((key, value?))).collect(),
     }
 }
 
 /// What a read found under a key; `None`: it did not read it.
-fn shown<'h>(does: &Does<'h>, key: Key) -> Option<Option<&'h [u8]>> {
+fn shown<'h>(does: &Action<'h>, key: Key) -> Option<Option<&'h [u8]>> {
     match does {
-        Does::Scan { from, to, items } => {
+        Action::Scan { from, to, items } => {
             (*from..*to).contains(&key).then(|| items.binary_search_by_key(&key, |(key, _)| *key).ok().map(|place| items[place].1))
         }
         does => does.on(key).find_map(found).map(|(_, value)| value),

@@ -7,7 +7,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::model::{Does, Event, Key, Prepared, over_before};
+use crate::model::{Action, Event, Key, Prepared, over_before};
 use crate::order;
 use crate::place::Next;
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation};
@@ -24,30 +24,30 @@ struct Effect {
     exists: bool,
 }
 
-fn effect(does: &Does<'_>) -> Effect {
+fn effect(does: &Action<'_>) -> Effect {
     let none = Effect { from_nothing: false, writes: false, may_write: false, to_nothing: false, exists: false };
     match does {
-        Does::Put { .. } | Does::Append { .. } => Effect { writes: true, exists: true, ..none },
-        Does::Cas { expect, swapped: Some(true), .. } => Effect { from_nothing: expect.is_none(), writes: true, exists: true, ..none },
-        Does::Cas { expect, swapped: Some(false), .. } => Effect { exists: expect.is_none(), ..none },
-        Does::Cas { swapped: None, .. } => Effect { may_write: true, ..none },
-        Does::Read { found, .. } => Effect { to_nothing: found.is_none(), exists: found.is_some(), ..none },
-        Does::Delete { .. } => Effect { to_nothing: true, ..none },
-        Does::Scan { .. } | Does::Many(_) => none,
+        Action::Put { .. } | Action::Append { .. } => Effect { writes: true, exists: true, ..none },
+        Action::Cas { expect, swapped: Some(true), .. } => Effect { from_nothing: expect.is_none(), writes: true, exists: true, ..none },
+        Action::Cas { expect, swapped: Some(false), .. } => Effect { exists: expect.is_none(), ..none },
+        Action::Cas { swapped: None, .. } => Effect { may_write: true, ..none },
+        Action::Read { found, .. } => Effect { to_nothing: found.is_none(), exists: found.is_some(), ..none },
+        Action::Delete { .. } => Effect { to_nothing: true, ..none },
+        Action::Scan { .. } | Action::Many(_) => none,
     }
 }
 
 /// The version in an answer; a delete has none.
 fn claimed(event: &Event<'_>) -> Option<u64> {
-    event.version.filter(|_| event.end != u64::MAX && !matches!(event.does, Does::Delete { .. } | Does::Scan { .. }))
+    event.version.filter(|_| event.end != u64::MAX && !matches!(event.does, Action::Delete { .. } | Action::Scan { .. }))
 }
 
-fn can_delete(does: &Does<'_>) -> bool {
-    matches!(does, Does::Delete { existed: None | Some(true), .. })
+fn can_delete(does: &Action<'_>) -> bool {
+    matches!(does, Action::Delete { existed: None | Some(true), .. })
 }
 
-fn can_write(does: &Does<'_>) -> bool {
-    !does.only_reads() && !matches!(does, Does::Delete { .. })
+fn can_write(does: &Action<'_>) -> bool {
+    !does.only_reads() && !matches!(does, Action::Delete { .. })
 }
 
 /// The upper limit of versions on any key.
@@ -121,7 +121,7 @@ impl Known {
 pub(crate) fn misfit(order: &[Next<'_>], maybes: &[&Event<'_>], ceiling: &Ceiling) -> Option<(usize, RangeInclusive<u64>)> {
     // Both in order of the calls.
     let (deletes, writes): (Vec<&Event<'_>>, Vec<&Event<'_>>) =
-        maybes.iter().copied().partition(|maybe| matches!(maybe.does, Does::Delete { .. }));
+        maybes.iter().copied().partition(|maybe| matches!(maybe.does, Action::Delete { .. }));
     let mut called = 0;
     let mut known = Known::default();
     order.iter().enumerate().find_map(|(at, next)| {

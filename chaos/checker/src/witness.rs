@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 
 use crate::limits::Limits;
-use crate::model::{Does, Event, Key, Model, Prepared};
+use crate::model::{Action, Event, Key, Model, Prepared};
 use crate::order;
 use crate::place::{Next, Placed, place};
 use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
@@ -48,7 +48,7 @@ pub(crate) fn witness(prepared: &Prepared<'_>, limits: &Limits) -> Witness {
 
 /// The keys of events, in order.
 fn key_set<'e, 'h: 'e>(events: impl Iterator<Item = &'e Event<'h>>) -> Vec<Key> {
-    let mut keys: Vec<Key> = events.flat_map(|event| event.does.parts().iter().filter_map(Does::key)).collect();
+    let mut keys: Vec<Key> = events.flat_map(|event| event.does.parts().iter().filter_map(Action::key)).collect();
     keys.sort_unstable();
     keys.dedup();
     keys
@@ -102,7 +102,7 @@ impl<'h> Replay<'_, 'h> {
         let mut last_write: Vec<Option<usize>> = vec![None; keys];
         for (place, (_, index)) in self.order.iter().enumerate() {
             let event = &events[*index];
-            if let Does::Scan { from, to, items } = &event.does {
+            if let Action::Scan { from, to, items } = &event.does {
                 let range = aside.partition_point(|key| key < from)..aside.partition_point(|key| key < to);
                 put_aside[range].iter_mut().for_each(|places| places.push(place));
                 if let Some(key) = model.scan_differs(*from, *to, items, skip) {
@@ -199,8 +199,8 @@ impl<'h> Replay<'_, 'h> {
         let mut ops = vec![event.id];
         ops.extend(last_write);
         let found = match event.does {
-            Does::Read { found, .. } => Some(found),
-            Does::Cas { expect, swapped: Some(true), .. } => Some(expect),
+            Action::Read { found, .. } => Some(found),
+            Action::Cas { expect, swapped: Some(true), .. } => Some(expect),
             _ => None,
         };
         let was = match (value, found) {
@@ -208,10 +208,10 @@ impl<'h> Replay<'_, 'h> {
             (value, _) => show_value(value),
         };
         let mut why = vec![Explanation::Text(format!("In order of the positions, {was} was there"))];
-        let leaves = |does: &Does<'_>| match (does, found) {
-            (Does::Put { value, .. } | Does::Cas { value, .. }, Some(Some(found))) => *value == found,
-            (Does::Append { value, .. }, Some(Some(found))) => found.ends_with(value),
-            (Does::Delete { .. }, Some(None)) => true,
+        let leaves = |does: &Action<'_>| match (does, found) {
+            (Action::Put { value, .. } | Action::Cas { value, .. }, Some(Some(found))) => *value == found,
+            (Action::Append { value, .. }, Some(Some(found))) => found.ends_with(value),
+            (Action::Delete { .. }, Some(None)) => true,
             _ => false,
         };
         let source = self.prepared.events.iter().find(|other| other.id != event.id && other.does.on(key).any(leaves));

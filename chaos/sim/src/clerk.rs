@@ -16,7 +16,7 @@ use crate::follower::Follower;
 use crate::identity::Identity;
 use crate::ledger::Ledger;
 use crate::seconds::Seconds;
-use crate::words::{Does, Scans, shown};
+use crate::words::{Scans, ShowOp, shown};
 use crate::workload::Asks;
 
 /// All clients, present and former ones.
@@ -102,7 +102,7 @@ impl fmt::Display for Call {
             Ask::TransferLeader { to: None } => f.write_str("transfer-leader")?,
             Ask::PinLevel { level: Some(level) } => write!(f, "pin-level {level}")?,
             Ask::PinLevel { level: None } => f.write_str("pin-level none")?,
-            write => Does(&write.op().expect("all else writes")).fmt(f)?,
+            write => ShowOp(&write.op().expect("all else writes")).fmt(f)?,
         }
         write!(f, ", called at {} s", Seconds(self.called_us))
     }

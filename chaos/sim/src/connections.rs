@@ -13,7 +13,7 @@ use crate::cluster::NOBODY;
 use crate::connection::{Connection, Input, Pipe};
 use crate::event::{Event, Wire};
 use crate::trace::tell;
-use crate::words::{Answered, Asked};
+use crate::words::{ShowReply, ShowRequest};
 use crate::world::World;
 
 /// The delay before a connection request is repeated to a machine that does not answer.
@@ -73,7 +73,7 @@ impl World {
         }
         let Some(connection) = self.clerks.connections.get(client.0) else { return };
         let (node, clerk) = (connection.node, connection.clerk);
-        tell!(self, "n{} -> c{clerk} {}", node + 1, Answered(reply));
+        tell!(self, "n{} -> c{clerk} {}", node + 1, ShowReply(reply));
         let mut bytes = Vec::new();
         wire::encode_reply(request_id, reply, &mut bytes);
         self.send_down(client.0, bytes);
@@ -195,7 +195,7 @@ impl World {
         while let Some(frame) = input.buffer.next().expect("what a clerk sends are frames") {
             if input.is_greeted {
                 let (request_id, request) = wire::decode_request(frame).expect("what a clerk asks is known");
-                tell!(self, "c{clerk} -> n{} {}", node + 1, Asked(&request));
+                tell!(self, "c{clerk} -> n{} {}", node + 1, ShowRequest(&request));
                 self.note_request(&request);
                 let id = self.hosts[node].identity.node;
                 self.checker.asked(id, ClientId(number), request_id, &request);

@@ -21,7 +21,7 @@ use crate::ledger::{Ledger, own_ttl_ms, timeless};
 use crate::operator::is_impossible;
 use crate::pages::{expected, first_difference};
 use crate::watches;
-use crate::words::{Came, Named, instead, tried};
+use crate::words::{Named, ShowWritten, instead, tried};
 use crate::workload::LEASED;
 use crate::world::World;
 
@@ -259,22 +259,27 @@ fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
         effect.is_some() == changed,
         "a reply reports what happened",
         "{call}: {}, and it took effect {}",
-        Came(written),
+        ShowWritten(written),
         effect.map_or("never".into(), |at| format!("at {at}"))
     );
     // The checker does not support compare-and-swap by version, so a wrong refusal is found here.
     if let Ask::Cas { key, expect: Expectation::Version(version), .. } = &call.ask {
         let found = ledger.value_at(key, Index(at.0 - 1)).map_or(0, |value| value.version);
-        must!(changed == (found == *version), "a reply reports what happened", "{call}: {}, and found version {found}", Came(written));
-        must!(!changed || written.version == version + 1, "a reply reports what happened", "{call}: {}", Came(written));
+        must!(
+            changed == (found == *version),
+            "a reply reports what happened",
+            "{call}: {}, and found version {found}",
+            ShowWritten(written)
+        );
+        must!(!changed || written.version == version + 1, "a reply reports what happened", "{call}: {}", ShowWritten(written));
     }
     let Some(key) = op.key() else { return };
     if let WriteOutcome::Incremented(sum) = written.outcome {
         let is_told = ledger.value_at(key, at).is_some_and(|value| value.value == sum.to_string().as_bytes());
-        must!(is_told, "a reply reports what happened", "{call}: {}, and not the sum", Came(written));
+        must!(is_told, "a reply reports what happened", "{call}: {}, and not the sum", ShowWritten(written));
     }
     let version = ledger.value_at(key, at).map_or(0, |value| value.version);
-    must!(version == written.version, "a reply reports what happened", "{call}: {}, and left version {version}", Came(written));
+    must!(version == written.version, "a reply reports what happened", "{call}: {}, and left version {version}", ShowWritten(written));
 }
 
 /// All calls as operations. With a ledger, a write of unknown outcome gets the position at which it was applied, or is left out if it was

@@ -15,7 +15,7 @@ use crate::failure::must;
 use crate::identity::Identity;
 use crate::leases::Leases;
 use crate::levels::Levels;
-use crate::words::{Does, Named, held, shown};
+use crate::words::{Named, ShowOp, held, shown};
 
 /// See the [module](self).
 #[derive(Clone, Default)]
@@ -102,7 +102,7 @@ impl Ledger {
         let time_ms = state.time_ms();
         let takes_effect = |ledger: &mut Ledger| {
             let earlier = ledger.effects.insert(identity, index);
-            must!(earlier.is_none(), "a call takes effect once", "{} by {}, at {index} and before", Does(op), Named(identity));
+            must!(earlier.is_none(), "a call takes effect once", "{} by {}, at {index} and before", ShowOp(op), Named(identity));
         };
         if leases.forbid(op) {
             let is_same = |key: &Vec<u8>| found(state, key).as_ref() == self.value(key);
@@ -110,7 +110,7 @@ impl Ledger {
                 self.keys().all(is_same) && shows(state, leases),
                 "nobody writes what a client has claimed for its cache",
                 "{} by {}, at {index}",
-                Does(op),
+                ShowOp(op),
                 Named(identity)
             );
             return;
@@ -169,7 +169,7 @@ impl Ledger {
                         is_now.as_ref() == before,
                         "a command has its specified effect",
                         "{} at {index} found {} under {}, and left {}",
-                        Does(op),
+                        ShowOp(op),
                         held(before),
                         shown(key),
                         held(is_now.as_ref())

@@ -81,7 +81,7 @@ pub use profile::{Profile, UnknownProfile};
 pub use reached::{RARE_PATHS, Reached};
 pub use report::Report;
 pub use run::{Run, explain, repeat, run, run_twice};
-pub use shrink::{Less, Shrunk, shrink};
+pub use shrink::{Omissions, Shrunk, shrink};
 pub use trace::Keep;
 pub use traffic::Traffic;
 pub use view::NodeView;

@@ -26,7 +26,7 @@ use crate::trace::tell;
 use crate::world::World;
 
 /// How long the old members run beside the new cluster before the operator takes the first one.
-const BESIDE_US: u64 = 500_000;
+const OVERLAP_US: u64 = 500_000;
 
 impl World {
     /// Loses the first machines of `order`, a majority. After `down_us` the operator makes a new cluster.
@@ -114,7 +114,7 @@ impl World {
         self.hosts[best].set_disk(new, WatchedDisk::of_new_cluster(disk, last, hard_state.term));
         self.hosts[best].former_disks.clear();
         self.start_all();
-        self.join_next(BESIDE_US);
+        self.join_next(OVERLAP_US);
     }
 
     /// The next new machine joins the new cluster, in the place of an old member.

@@ -20,7 +20,7 @@ pub(crate) fn bound_us(ticks: &Ticks) -> u64 {
 }
 
 /// The time between two kills of a restless node.
-const UNREST_US: u64 = 700_000;
+const KILL_INTERVAL_US: u64 = 700_000;
 
 impl World {
     /// Ends the faults for a majority.
@@ -123,8 +123,8 @@ impl World {
 
     pub(crate) fn kill_again(&mut self, node: usize) {
         if !self.core.contains(&node) {
-            self.kill(node, Death::Process, Some(UNREST_US / 2));
-            self.after(UNREST_US, Event::KillAgain { node });
+            self.kill(node, Death::Process, Some(KILL_INTERVAL_US / 2));
+            self.after(KILL_INTERVAL_US, Event::KillAgain { node });
         }
     }
 

@@ -12,7 +12,7 @@ use crate::run::Run;
 
 /// The parts that are left out of a plan.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Less {
+pub struct Omissions {
     /// Kinds of faults that are left out.
     pub without: BTreeSet<FaultKind>,
     /// The faults of the schedule that remain, numbered from 0 as drawn; `None`: all.
@@ -25,20 +25,20 @@ pub struct Less {
     pub end_ms: Option<u64>,
 }
 
-impl Less {
+impl Omissions {
     /// Applies this to a plan as it was drawn.
     pub fn of(&self, plan: &Plan) -> Plan {
-        let mut less = plan.clone();
-        less.faults = self.happening(plan).map(|number| plan.faults[number].clone()).collect();
+        let mut smaller = plan.clone();
+        smaller.faults = self.happening(plan).map(|number| plan.faults[number].clone()).collect();
         for kind in &self.without {
-            less = less.without(*kind);
+            smaller = smaller.without(*kind);
         }
         if self.calm_clerks {
-            less.workload = less.workload.calm();
+            smaller.workload = smaller.workload.calm();
         }
-        less.workload.clerk_count = self.clerks.unwrap_or(usize::MAX).min(plan.workload.clerk_count);
-        less.faulty_us = self.end_us(plan);
-        less
+        smaller.workload.clerk_count = self.clerks.unwrap_or(usize::MAX).min(plan.workload.clerk_count);
+        smaller.faulty_us = self.end_us(plan);
+        smaller
     }
 
     /// The numbers of the faults that remain.
@@ -56,7 +56,7 @@ impl Less {
 }
 
 /// As command-line options, each with a space before it; empty if nothing is left out.
-impl fmt::Display for Less {
+impl fmt::Display for Omissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |f: &mut fmt::Formatter<'_>, flag: &str, items: Vec<String>| write!(f, " --{flag} {}", items.join(","));
         if !self.without.is_empty() {
@@ -80,25 +80,25 @@ impl fmt::Display for Less {
 /// The smallest plan found.
 #[derive(Debug)]
 pub struct Shrunk {
-    pub less: Less,
+    pub omissions: Omissions,
     /// Its failure, which violates the same rule.
     pub failure: Failure,
     /// The number of plans that were tried.
     pub tried: u64,
 }
 
-/// Reduces a plan that fails with `less` left out, as long as it still violates the same rule: first the duration, then faults by halves and
+/// Reduces a plan that fails with `omissions` left out, as long as it still violates the same rule: first the duration, then faults by halves and
 /// one by one, kinds of faults, and clerks. Before each try `go_on` gets the number of tries so far, and decides whether to go on.
-pub fn shrink(plan: &Plan, less: Less, failure: &Failure, go_on: &mut dyn FnMut(u64) -> bool) -> Shrunk {
-    let mut search = Search { plan, best: Shrunk { less, failure: failure.clone(), tried: 0 }, go_on };
+pub fn shrink(plan: &Plan, omissions: Omissions, failure: &Failure, go_on: &mut dyn FnMut(u64) -> bool) -> Shrunk {
+    let mut search = Search { plan, best: Shrunk { omissions, failure: failure.clone(), tried: 0 }, go_on };
     loop {
-        let before = search.best.less.clone();
+        let before = search.best.omissions.clone();
         search.shorten();
         search.drop_faults();
         search.drop_kinds();
         search.drop_clerks();
         // After one of these steps the others may be able to remove more.
-        if search.best.less == before {
+        if search.best.omissions == before {
             return search.best;
         }
     }
@@ -112,70 +112,70 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Whether the same rule is violated with this left out; if so, it is the best result so far.
-    fn fails(&mut self, less: Less) -> bool {
-        if less == self.best.less || !(self.go_on)(self.best.tried) {
+    fn fails(&mut self, omissions: Omissions) -> bool {
+        if omissions == self.best.omissions || !(self.go_on)(self.best.tried) {
             return false;
         }
         self.best.tried += 1;
-        match Run::new(&less.of(self.plan)).finish() {
+        match Run::new(&omissions.of(self.plan)).finish() {
             Err(failure) if failure.rule == self.best.failure.rule => {
-                (self.best.less, self.best.failure) = (less, failure);
+                (self.best.omissions, self.best.failure) = (omissions, failure);
                 true
             }
             _ => false,
         }
     }
 
-    fn with(&self, change: impl FnOnce(&mut Less)) -> Less {
-        let mut less = self.best.less.clone();
-        change(&mut less);
-        less
+    fn with(&self, change: impl FnOnce(&mut Omissions)) -> Omissions {
+        let mut omissions = self.best.omissions.clone();
+        change(&mut omissions);
+        omissions
     }
 
     /// Moves the end of the faults to just after the failure, or halves their duration.
     fn shorten(&mut self) {
         let at_ms = self.best.failure.at_us / 1_000 + 1;
-        let less = self.with(|less| less.end_ms = Some(at_ms));
-        if at_ms * 1_000 < self.best.less.end_us(self.plan) {
-            self.fails(less);
+        let omissions = self.with(|omissions| omissions.end_ms = Some(at_ms));
+        if at_ms * 1_000 < self.best.omissions.end_us(self.plan) {
+            self.fails(omissions);
         }
-        let (mut fails_at, mut passes_at) = (self.best.less.end_us(self.plan) / 1_000, 0);
+        let (mut fails_at, mut passes_at) = (self.best.omissions.end_us(self.plan) / 1_000, 0);
         while fails_at - passes_at > 100 {
             let middle = (fails_at + passes_at) / 2;
-            let less = self.with(|less| less.end_ms = Some(middle));
-            *(if self.fails(less) { &mut fails_at } else { &mut passes_at }) = middle;
+            let omissions = self.with(|omissions| omissions.end_ms = Some(middle));
+            *(if self.fails(omissions) { &mut fails_at } else { &mut passes_at }) = middle;
         }
     }
 
     fn drop_faults(&mut self) {
-        let now: Vec<usize> = self.best.less.happening(self.plan).collect();
+        let now: Vec<usize> = self.best.omissions.happening(self.plan).collect();
         minimal(now, |faults| {
-            let less = self.with(|less| less.faults = Some(faults.iter().copied().collect()));
-            self.fails(less)
+            let omissions = self.with(|omissions| omissions.faults = Some(faults.iter().copied().collect()));
+            self.fails(omissions)
         });
     }
 
     fn drop_kinds(&mut self) {
         for kind in &self.plan.kinds {
-            let now = self.best.less.of(self.plan);
+            let now = self.best.omissions.of(self.plan);
             let other = Plan { kinds: now.kinds.clone(), ..now.without(*kind) };
             // A kind whose events have all been removed need not be named.
             if now.kinds.contains(kind) && format!("{now:?}") != format!("{other:?}") {
-                let less = self.with(|less| less.without.extend([*kind]));
-                self.fails(less);
+                let omissions = self.with(|omissions| omissions.without.extend([*kind]));
+                self.fails(omissions);
             }
         }
     }
 
     fn drop_clerks(&mut self) {
-        if !self.best.less.calm_clerks {
-            let less = self.with(|less| less.calm_clerks = true);
-            self.fails(less);
+        if !self.best.omissions.calm_clerks {
+            let omissions = self.with(|omissions| omissions.calm_clerks = true);
+            self.fails(omissions);
         }
         let mut fewer = 0;
-        while fewer < self.best.less.of(self.plan).workload.clerk_count {
-            let less = self.with(|less| less.clerks = Some(fewer));
-            if self.fails(less) {
+        while fewer < self.best.omissions.of(self.plan).workload.clerk_count {
+            let omissions = self.with(|omissions| omissions.clerks = Some(fewer));
+            if self.fails(omissions) {
                 return;
             }
             fewer = (2 * fewer).max(1);

@@ -54,13 +54,13 @@ impl fmt::Display for Said<'_> {
 }
 
 /// A request of a client.
-pub(crate) struct Asked<'a>(pub(crate) &'a Request<'a>);
+pub(crate) struct ShowRequest<'a>(pub(crate) &'a Request<'a>);
 
-impl fmt::Display for Asked<'_> {
+impl fmt::Display for ShowRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Request::Write { command } => match Command::decode(command) {
-                Ok(Command::Write { call, op }) => write!(f, "{}, {}", Does(&op), Named((call.session, call.seq))),
+                Ok(Command::Write { call, op }) => write!(f, "{}, {}", ShowOp(&op), Named((call.session, call.seq))),
                 Ok(
                     Command::Announce(_) | Command::SetLevel(_) | Command::Expire | Command::EndCaches { .. } | Command::AddAdmin { .. },
                 )
@@ -94,12 +94,12 @@ impl fmt::Display for Asked<'_> {
 }
 
 /// A reply to a client.
-pub(crate) struct Answered<'a>(pub(crate) &'a Reply);
+pub(crate) struct ShowReply<'a>(pub(crate) &'a Reply);
 
-impl fmt::Display for Answered<'_> {
+impl fmt::Display for ShowReply<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Reply::Written(written) => Came(written).fmt(f),
+            Reply::Written(written) => ShowWritten(written).fmt(f),
             Reply::Value { value: None, position } => write!(f, "no such key at {position}"),
             Reply::Value { value: Some(value), position } => write!(f, "{} at {position}, version {}", shown(&value.value), value.version),
             Reply::StaleValue { value, position, age_ms } => {
@@ -123,9 +123,9 @@ impl fmt::Display for Answered<'_> {
 }
 
 /// A write as a command line.
-pub(crate) struct Does<'a>(pub(crate) &'a Op<'a>);
+pub(crate) struct ShowOp<'a>(pub(crate) &'a Op<'a>);
 
-impl fmt::Display for Does<'_> {
+impl fmt::Display for ShowOp<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Op::Put { key, value } => write!(f, "put {} {}", shown(key), shown(value)),
@@ -148,7 +148,7 @@ impl fmt::Display for Does<'_> {
             Op::Transaction(transaction) => {
                 f.write_str("txn")?;
                 transaction.checks().try_for_each(|check| write!(f, "; check {} {:?}", shown(check.key), check.condition))?;
-                transaction.writes().try_for_each(|write| write!(f, "; {}", Does(&Op::from(write))))
+                transaction.writes().try_for_each(|write| write!(f, "; {}", ShowOp(&Op::from(write))))
             }
         }
     }
@@ -181,9 +181,9 @@ impl fmt::Display for Named {
 }
 
 /// The result of a write.
-pub(crate) struct Came<'a>(pub(crate) &'a Written);
+pub(crate) struct ShowWritten<'a>(pub(crate) &'a Written);
 
-impl fmt::Display for Came<'_> {
+impl fmt::Display for ShowWritten<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let outcome = self.0.outcome.name().replace('_', " ");
         write!(f, "{outcome} at {}, version {}", self.0.position, self.0.version)
@@ -194,7 +194,7 @@ impl fmt::Display for Came<'_> {
 pub(crate) fn ended(outcome: Option<&Result<Answer, ClerkError>>) -> String {
     match outcome {
         None => "has not ended".into(),
-        Some(Ok(Answer::Written(written))) => Came(written).to_string(),
+        Some(Ok(Answer::Written(written))) => ShowWritten(written).to_string(),
         Some(Ok(_)) => "was answered".into(),
         Some(Err(error)) => error.to_string(),
     }

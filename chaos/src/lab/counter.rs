@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use checker::{Call, Outcome};
 use clerk::{Clerk, Options};
 
+use super::parameters::NEVER;
 use super::stage::{Caller, Stage, Work, broken};
-use super::terms::NEVER;
 use crate::ending::{Ending, Failure};
 
 const COUNTER: &str = "counter";

@@ -4,32 +4,32 @@
 use checker::{Call, Outcome};
 use fastrand::Rng;
 
+use super::parameters::{Length, NEVER, Parameters};
 use super::stage::{Caller, Stage, Stop, broken};
-use super::terms::{Length, NEVER, Terms};
 use crate::ending::Failure;
 
 /// The minimum number of writes per client and round.
 const WRITES_MIN: usize = 2;
 
-pub(crate) fn run(terms: &Terms, length: Length, seed: u64) -> Result<String, Failure> {
-    let mut stage = Stage::new(terms.servers, terms.unreliable, terms.max_log, seed)?;
+pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<String, Failure> {
+    let mut stage = Stage::new(parameters.servers, parameters.unreliable, parameters.max_log, seed)?;
     let mut appends = 0;
     for round in 0..length.rounds {
         let stop = Stop::default();
         let mut clients = Vec::new();
-        for number in 0..terms.clients {
+        for number in 0..parameters.clients {
             let random = Rng::with_seed(seed ^ (round << 32) ^ number as u64);
-            let client = Client { caller: stage.client(number), number, all: terms.clients, random, stop: stop.clone(), written: 0 };
-            let random_keys = terms.random_keys;
+            let client = Client { caller: stage.client(number), number, all: parameters.clients, random, stop: stop.clone(), written: 0 };
+            let random_keys = parameters.random_keys;
             let work = move || if random_keys { client.any_key() } else { client.own_key() };
             clients.push(stage.spawn(["c1", "c2"][number % 2], work)?);
         }
-        let written = stage.round(terms, length.load, &stop, clients)?;
-        let mut independent = stage.client(terms.clients);
+        let written = stage.round(parameters, length.load, &stop, clients)?;
+        let mut independent = stage.client(parameters.clients);
         for (client, written) in written.iter().enumerate() {
             let value = read(&mut independent, &client.to_string())?;
             appends += written;
-            if !terms.random_keys && value != tokens(client, *written) {
+            if !parameters.random_keys && value != tokens(client, *written) {
                 return Err(broken(format!("client {client} has appended {written} tokens, and its key holds {value:?}")));
             }
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use checker::{Answer, Outcome};
 
+use super::parameters::NEVER;
 use super::stage::{Caller, Stage, Stop, broken};
-use super::terms::NEVER;
 use crate::ending::Failure;
 
 const LOCK: &str = "lock";

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, Outcome};
 
+use super::parameters::NEVER;
 use super::stage::{Caller, Stage, Work, broken};
-use super::terms::NEVER;
 use crate::ending::Failure;
 
 const KEY: &str = "1";

@@ -3,8 +3,8 @@
 use checker::{Answer, Outcome};
 use fastrand::Rng;
 
+use super::parameters::{Length, Parameters};
 use super::stage::{Caller, Stage, Stop, broken};
-use super::terms::{Length, Terms};
 use crate::ending::Failure;
 
 /// The number of keys in the cases with random keys.
@@ -18,22 +18,22 @@ struct Told {
     maybe: u64,
 }
 
-pub(crate) fn run(terms: &Terms, length: Length, seed: u64) -> Result<String, Failure> {
-    let mut stage = Stage::new(terms.servers, terms.unreliable, terms.max_log, seed)?;
-    let keys = if terms.random_keys { KEYS } else { 1 };
+pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<String, Failure> {
+    let mut stage = Stage::new(parameters.servers, parameters.unreliable, parameters.max_log, seed)?;
+    let keys = if parameters.random_keys { KEYS } else { 1 };
     let mut all = Told::default();
     for round in 0..length.rounds {
         let stop = Stop::default();
         let mut clients = Vec::new();
-        for number in 0..terms.clients {
+        for number in 0..parameters.clients {
             let random = Rng::with_seed(seed ^ (round << 32) ^ number as u64);
             let client = Client { caller: stage.client(number), name: format!("{round} {number}"), keys, random, stop: stop.clone() };
             clients.push(stage.spawn(["c1", "c2"][number % 2], move || client.fight())?);
         }
-        for told in stage.round(terms, length.load, &stop, clients)? {
+        for told in stage.round(parameters, length.load, &stop, clients)? {
             all = Told { done: all.done + told.done, refused: all.refused + told.refused, maybe: all.maybe + told.maybe };
         }
-        let mut independent = stage.client(terms.clients);
+        let mut independent = stage.client(parameters.clients);
         let mut versions = 0;
         for key in 0..keys {
             versions += independent.get(&name(key))?.map_or(0, |(version, _)| version);

@@ -9,7 +9,7 @@ use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
 use clerk::{Ask, Clerk, Expectation, Options as ClerkOptions, Overview};
 use fastrand::Rng;
 
-use super::terms::{MaxLog, Terms};
+use super::parameters::{MaxLog, Parameters};
 use crate::cluster::{Cluster, Options};
 use crate::ending::{Ending, Failure};
 use crate::fault::Fault;
@@ -150,8 +150,14 @@ impl Stage {
 
     /// A round of the common drivers. The clients run already. They load the nodes for a while, with partitions if the case has them, and are then
     /// stopped. Then all nodes are restarted if the case says so; pending calls are retried until they succeed.
-    pub(crate) fn round<T>(&mut self, terms: &Terms, load: Duration, stop: &Stop, clients: Vec<Work<T>>) -> Result<Vec<T>, Failure> {
-        if terms.partitions {
+    pub(crate) fn round<T>(
+        &mut self,
+        parameters: &Parameters,
+        load: Duration,
+        stop: &Stop,
+        clients: Vec<Work<T>>,
+    ) -> Result<Vec<T>, Failure> {
+        if parameters.partitions {
             self.pass(Duration::from_secs(1))?;
             self.partition_for(load)?;
             stop.now();
@@ -160,7 +166,7 @@ impl Stage {
             self.pass(load)?;
             stop.now();
         }
-        if terms.restarts {
+        if parameters.restarts {
             self.restart_all()?;
         }
         self.finish(clients)

@@ -36,13 +36,13 @@ struct Line<'l> {
     #[serde(borrow)]
     session: &'l str,
     seq: u64,
-    outcome: Came,
+    outcome: TracedOutcome,
 }
 
 /// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Came {
+enum TracedOutcome {
     Done,
     Deleted,
     NotFound,
@@ -70,7 +70,7 @@ enum Came {
 struct Entry {
     term: u64,
     call: CallId,
-    came: Came,
+    came: TracedOutcome,
 }
 
 /// The maximum number of violations that are reported.
@@ -107,20 +107,26 @@ impl Applied {
 
     fn runs(&mut self, index: u64, entry: Entry, name: &str) {
         match entry.came {
-            Came::Done | Came::Deleted | Came::NotFound | Came::Swapped | Came::NotSwapped | Came::Incremented | Came::Committed => {}
-            Came::DeletedMany | Came::Waiting => {}
+            TracedOutcome::Done
+            | TracedOutcome::Deleted
+            | TracedOutcome::NotFound
+            | TracedOutcome::Swapped
+            | TracedOutcome::NotSwapped
+            | TracedOutcome::Incremented
+            | TracedOutcome::Committed => {}
+            TracedOutcome::DeletedMany | TracedOutcome::Waiting => {}
             // The first seven ran and had no effect on any node; the others did not run.
-            Came::ValueTooLong
-            | Came::NotANumber
-            | Came::Overflow
-            | Came::CheckFailed
-            | Came::WriteFailed
-            | Came::LeaseNotFound
-            | Came::ClaimNotFound
-            | Came::Cached
-            | Came::Repeated
-            | Came::Expired
-            | Came::OutOfWindow => return,
+            TracedOutcome::ValueTooLong
+            | TracedOutcome::NotANumber
+            | TracedOutcome::Overflow
+            | TracedOutcome::CheckFailed
+            | TracedOutcome::WriteFailed
+            | TracedOutcome::LeaseNotFound
+            | TracedOutcome::ClaimNotFound
+            | TracedOutcome::Cached
+            | TracedOutcome::Repeated
+            | TracedOutcome::Expired
+            | TracedOutcome::OutOfWindow => return,
         }
         let first = *self.ran.entry(entry.call).or_insert(index);
         if first != index {

@@ -16,9 +16,9 @@ use checker::{Op, Outcome};
 use clerk::{Ask, Clerk, ClerkError, Options, Token};
 use fastrand::Rng;
 
-use super::events::{Event, What};
+use super::events::{Event, EventKind};
+use super::history_stats::STALE_SINCE_NS;
 use super::perform::{Ended, now_ns, perform_ask, settle};
-use super::sight::STALE_SINCE_NS;
 use super::workload::{Asked, Rotation, Script, Workload, has_cache, is_stale};
 
 /// The options of all clients of a run.
@@ -258,7 +258,7 @@ impl Client {
     }
 
     /// `call_ns`: when the call began; `None` if the answer may be older.
-    fn tell(&self, call_ns: Option<u64>, position: Option<u64>, what: What) -> Result<(), String> {
+    fn tell(&self, call_ns: Option<u64>, position: Option<u64>, what: EventKind) -> Result<(), String> {
         let event = Event { client: self.number, call_ns, return_ns: now_ns(self.options.start), position, what };
         self.events.send(event).map_err(|_| "the run has ended".into())
     }

@@ -17,12 +17,12 @@ pub(crate) struct Event {
     /// The position of the answer. `None`: it had none, or there was no answer, and a write may have happened.
     pub(crate) position: Option<u64>,
     #[serde(flatten)]
-    pub(crate) what: What,
+    pub(crate) what: EventKind,
 }
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
-pub(crate) enum What {
+pub(crate) enum EventKind {
     /// The position is the id of the lease.
     Grant {
         ttl_ms: u64,
@@ -108,21 +108,21 @@ pub(crate) struct KeyState {
 impl Event {
     /// The keys and changes that the client received.
     pub(crate) fn keys(&self) -> &[KeyState] {
-        if let What::Read { found: keys, .. } | What::Changes { changes: keys, .. } = &self.what { keys } else { &[] }
+        if let EventKind::Read { found: keys, .. } | EventKind::Changes { changes: keys, .. } = &self.what { keys } else { &[] }
     }
 }
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match &self.what {
-            What::Grant { .. } => "grant",
-            What::Keep { .. } => "keep",
-            What::Revoke { .. } => "revoke",
-            What::Refused { .. } => "refused write",
-            What::Put { .. } | What::PutWithTtl { .. } => "put",
-            What::Read { .. } => "read",
-            What::Changes { .. } => "watch",
-            What::Lock { lock, token, step } => {
+            EventKind::Grant { .. } => "grant",
+            EventKind::Keep { .. } => "keep",
+            EventKind::Revoke { .. } => "revoke",
+            EventKind::Refused { .. } => "refused write",
+            EventKind::Put { .. } | EventKind::PutWithTtl { .. } => "put",
+            EventKind::Read { .. } => "read",
+            EventKind::Changes { .. } => "watch",
+            EventKind::Lock { lock, token, step } => {
                 write!(f, "{lock}, token {token}: ")?;
                 match step {
                     LockStep::Claim { .. } => "claim",
@@ -188,7 +188,7 @@ pub(crate) fn against_the_clock(events: &[Event]) -> Option<String> {
 
 /// An event of a hand-written run.
 #[cfg(test)]
-pub(crate) fn event(client: usize, call_ms: Option<u64>, return_ms: u64, position: u64, what: What) -> Event {
+pub(crate) fn event(client: usize, call_ms: Option<u64>, return_ms: u64, position: u64, what: EventKind) -> Event {
     let ns = |ms: u64| ms * 1_000_000;
     Event { client, call_ns: call_ms.map(ns), return_ns: ns(return_ms), position: Some(position), what }
 }

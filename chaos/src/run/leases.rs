@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::events::{Event, KeyState, Known, WRONG_MAX, What, against_the_clock};
+use super::events::{Event, EventKind, KeyState, Known, WRONG_MAX, against_the_clock};
 use super::findings::Findings;
 use crate::ending::Ending;
 
@@ -84,11 +84,11 @@ impl<'e> Judge<'e> {
         for event in events {
             let call_ns = event.call_ns.unwrap_or_default();
             match (&event.what, event.position) {
-                (What::Grant { ttl_ms }, Some(at)) => judge.renewed(at, at, *ttl_ms, event),
-                (What::Keep { lease, ttl_ms }, Some(at)) => judge.renewed(*lease, at, *ttl_ms, event),
-                (What::PutWithTtl { ttl_ms, .. }, Some(at)) => judge.renewed(at, at, *ttl_ms, event),
-                (What::Put { value, lease, .. }, _) => drop(judge.lease_of.insert(value, *lease)),
-                (What::Revoke { lease }, _) => drop(judge.revoked_ns.entry(*lease).or_insert(call_ns)),
+                (EventKind::Grant { ttl_ms }, Some(at)) => judge.renewed(at, at, *ttl_ms, event),
+                (EventKind::Keep { lease, ttl_ms }, Some(at)) => judge.renewed(*lease, at, *ttl_ms, event),
+                (EventKind::PutWithTtl { ttl_ms, .. }, Some(at)) => judge.renewed(at, at, *ttl_ms, event),
+                (EventKind::Put { value, lease, .. }, _) => drop(judge.lease_of.insert(value, *lease)),
+                (EventKind::Revoke { lease }, _) => drop(judge.revoked_ns.entry(*lease).or_insert(call_ns)),
                 _ => {}
             }
             for KeyState { key, position, version, value } in event.keys() {
@@ -98,7 +98,8 @@ impl<'e> Judge<'e> {
             }
         }
         for event in events {
-            if let (What::Put { key, value, .. } | What::PutWithTtl { key, value, .. }, Some(at)) = (&event.what, event.position) {
+            if let (EventKind::Put { key, value, .. } | EventKind::PutWithTtl { key, value, .. }, Some(at)) = (&event.what, event.position)
+            {
                 judge.writes.entry((key, at)).or_insert(Write { version: None, value, by: event });
             }
         }
@@ -115,7 +116,7 @@ impl<'e> Judge<'e> {
         let mut log: BTreeMap<u64, (&Event, Vec<&KeyState>)> = BTreeMap::new();
         let updates = || {
             self.events.iter().filter_map(|event| match &event.what {
-                What::Changes { since, changes } => Some((event, *since, changes)),
+                EventKind::Changes { since, changes } => Some((event, *since, changes)),
                 _ => None,
             })
         };
@@ -158,11 +159,13 @@ impl<'e> Judge<'e> {
         for event in self.events {
             let Some(position) = event.position else { continue };
             match &event.what {
-                What::Put { key, value, .. } | What::PutWithTtl { key, value, .. } => match self.writes.get(&(key.as_str(), position)) {
-                    Some(write) if write.value != value => wrong.push(format!("{event}: {} has another value there", write.by)),
-                    _ => {}
-                },
-                What::Read { key, found } => {
+                EventKind::Put { key, value, .. } | EventKind::PutWithTtl { key, value, .. } => {
+                    match self.writes.get(&(key.as_str(), position)) {
+                        Some(write) if write.value != value => wrong.push(format!("{event}: {} has another value there", write.by)),
+                        _ => {}
+                    }
+                }
+                EventKind::Read { key, found } => {
                     for state in found {
                         match self.last_write(&state.key, position) {
                             Some((at, write))
@@ -183,7 +186,7 @@ impl<'e> Judge<'e> {
                         }
                     }
                 }
-                What::Changes { changes, .. } => {
+                EventKind::Changes { changes, .. } => {
                     for change in changes.iter().filter(|change| change.value.is_none()) {
                         match self.last_write(&change.key, change.position - 1) {
                             Some((at, write)) if write.is(change.version) => {
@@ -214,10 +217,10 @@ impl<'e> Judge<'e> {
     fn ends(&self, tested: &mut Tested) -> Vec<String> {
         let (mut wrong, mut expired) = (BTreeMap::new(), BTreeSet::new());
         for event in self.events {
-            if let (What::Refused { lease }, Some(position)) = (&event.what, event.position) {
+            if let (EventKind::Refused { lease }, Some(position)) = (&event.what, event.position) {
                 wrong.extend(self.ended_early(*lease, position).map(|why| ((*lease, position), why)));
             }
-            let What::Changes { changes, .. } = &event.what else { continue };
+            let EventKind::Changes { changes, .. } = &event.what else { continue };
             for change in changes.iter().filter(|change| change.value.is_none()) {
                 let Some((at, write)) = self.last_write(&change.key, change.position - 1) else { continue };
                 let lease = self.lease_of.get(write.value).copied().unwrap_or(at);
@@ -263,17 +266,17 @@ mod tests {
 
     /// A lease of a second, renewed after half of it. Two watchers see its key come and go, and then a read finds nothing.
     fn good() -> Vec<Event> {
-        let read = |found| What::Read { key: Some(KEY.into()), found };
+        let read = |found| EventKind::Read { key: Some(KEY.into()), found };
         vec![
-            event(1, Some(0), 1, 5, What::Grant { ttl_ms: 1_000 }),
-            event(1, Some(2), 3, 6, What::Put { key: KEY.into(), value: "up".into(), lease: 5 }),
-            event(1, Some(500), 510, 7, What::Keep { lease: 5, ttl_ms: 1_000 }),
-            event(2, None, 511, 7, What::Changes { since: 4, changes: vec![state(6, Some("up"))] }),
-            event(3, None, 1_501, 9, What::Changes { since: 4, changes: vec![state(6, Some("up")), state(9, None)] }),
-            event(2, None, 1_502, 9, What::Changes { since: 7, changes: vec![state(9, None)] }),
+            event(1, Some(0), 1, 5, EventKind::Grant { ttl_ms: 1_000 }),
+            event(1, Some(2), 3, 6, EventKind::Put { key: KEY.into(), value: "up".into(), lease: 5 }),
+            event(1, Some(500), 510, 7, EventKind::Keep { lease: 5, ttl_ms: 1_000 }),
+            event(2, None, 511, 7, EventKind::Changes { since: 4, changes: vec![state(6, Some("up"))] }),
+            event(3, None, 1_501, 9, EventKind::Changes { since: 4, changes: vec![state(6, Some("up")), state(9, None)] }),
+            event(2, None, 1_502, 9, EventKind::Changes { since: 7, changes: vec![state(9, None)] }),
             event(4, Some(1_503), 1_504, 9, read(vec![])),
             event(4, None, 1_505, 8, read(vec![state(6, Some("up"))])),
-            event(1, Some(1_506), 1_507, 10, What::Refused { lease: 5 }),
+            event(1, Some(1_506), 1_507, 10, EventKind::Refused { lease: 5 }),
         ]
     }
 
@@ -295,24 +298,24 @@ mod tests {
         type Change = fn(&mut Vec<Event>);
         let cases: [(Change, &str); 10] = [
             (
-                |events| events[2].what = What::Keep { lease: 5, ttl_ms: 1_100 },
+                |events| events[2].what = EventKind::Keep { lease: 5, ttl_ms: 1_100 },
                 "service/1/0: lease 5 had ended at position 9, 99.000 ms too early",
             ),
             (
-                |events| events[8].what = What::Keep { lease: 5, ttl_ms: 1_000 },
+                |events| events[8].what = EventKind::Keep { lease: 5, ttl_ms: 1_000 },
                 "lease 5 had ended at position 9, but was renewed: keep of client 1",
             ),
-            (|events| events[5].what = What::Changes { since: 7, changes: vec![] }, "the changes at 9 are wrong"),
+            (|events| events[5].what = EventKind::Changes { since: 7, changes: vec![] }, "the changes at 9 are wrong"),
             (
-                |events| events[5].what = What::Changes { since: 6, changes: vec![state(6, Some("up")), state(9, None)] },
+                |events| events[5].what = EventKind::Changes { since: 6, changes: vec![state(6, Some("up")), state(9, None)] },
                 "the changes at 9 are wrong",
             ),
-            (|events| events[5].what = What::Changes { since: 7, changes: vec![state(9, None); 2] }, "also has"),
-            (|events| events[5].what = What::Changes { since: 9, changes: vec![] }, "comes after position 9"),
+            (|events| events[5].what = EventKind::Changes { since: 7, changes: vec![state(9, None); 2] }, "also has"),
+            (|events| events[5].what = EventKind::Changes { since: 9, changes: vec![] }, "comes after position 9"),
             (|events| events[7].position = Some(9), "is there at 9"),
             (|events| events[6].position = Some(8), "is older than what was known when it was called"),
-            (|events| events[7].what = What::Read { key: None, found: vec![state(6, Some("down"))] }, "but the last write was"),
-            (|events| events[7].what = What::Read { key: None, found: vec![] }, "is there at 8 (watch of client 3"),
+            (|events| events[7].what = EventKind::Read { key: None, found: vec![state(6, Some("down"))] }, "but the last write was"),
+            (|events| events[7].what = EventKind::Read { key: None, found: vec![] }, "is there at 8 (watch of client 3"),
         ];
         for (number, (change, says)) in cases.into_iter().enumerate() {
             let mut events = good();
@@ -325,8 +328,8 @@ mod tests {
     #[test]
     fn a_revoked_lease_may_end_at_once() {
         let mut events = good();
-        events[2].what = What::Keep { lease: 5, ttl_ms: 60_000 };
-        events.push(event(1, Some(1_499), 1_500, 9, What::Revoke { lease: 5 }));
+        events[2].what = EventKind::Keep { lease: 5, ttl_ms: 60_000 };
+        events.push(event(1, Some(1_499), 1_500, 9, EventKind::Revoke { lease: 5 }));
         assert_eq!(wrong(&events), "no lease was renewed, or no key has expired\n");
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::events::{Event, Known, LockStep, WRONG_MAX, What, against_the_clock};
+use super::events::{Event, EventKind, Known, LockStep, WRONG_MAX, against_the_clock};
 use super::findings::Findings;
 use crate::ending::Ending;
 
@@ -53,7 +53,7 @@ type ClaimId<'e> = (&'e str, u64);
 
 fn steps(events: &[Event]) -> impl Iterator<Item = (ClaimId<'_>, &LockStep, &Event)> {
     events.iter().filter_map(|event| match &event.what {
-        What::Lock { lock, token, step } => Some(((lock.as_str(), *token), step, event)),
+        EventKind::Lock { lock, token, step } => Some(((lock.as_str(), *token), step, event)),
         _ => None,
     })
 }
@@ -209,7 +209,7 @@ mod tests {
 
     /// A call that was answered after a millisecond. Position 0: with none.
     fn step(client: usize, call_ms: u64, position: u64, token: u64, step: LockStep) -> Event {
-        let event = event(client, Some(call_ms), call_ms + 1, position, What::Lock { lock: LOCK.into(), token, step });
+        let event = event(client, Some(call_ms), call_ms + 1, position, EventKind::Lock { lock: LOCK.into(), token, step });
         Event { position: event.position.filter(|position| *position > 0), ..event }
     }
 
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn a_late_write_that_only_a_watcher_has_seen_is_wrong() {
         let state = KeyState { key: LOCK.into(), position: 15, version: 4, value: Some("5".into()) };
-        let all = with([(NEW, event(5, None, 600, 16, What::Changes { since: 14, changes: vec![state] }))]);
+        let all = with([(NEW, event(5, None, 600, 16, EventKind::Changes { since: 14, changes: vec![state] }))]);
         assert!(all.contains("lock/0: token 5 held it at position 15 (watch of client 5"), "{all}");
     }
 
@@ -333,7 +333,7 @@ mod tests {
     fn a_run_without_a_refused_write_has_tested_nothing() {
         let events: Vec<Event> = good()
             .into_iter()
-            .filter(|event| !matches!(&event.what, What::Lock { step: LockStep::Write { is_refused: true }, .. }))
+            .filter(|event| !matches!(&event.what, EventKind::Lock { step: LockStep::Write { is_refused: true }, .. }))
             .collect();
         assert_eq!(wrong(&events), ["no lock was held, or none was renewed, or no write was refused"]);
     }

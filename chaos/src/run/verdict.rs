@@ -8,9 +8,9 @@ use checker::{Answer, Call, History, Limits, Verdict};
 use serde::Serialize;
 
 use super::findings::Findings;
+use super::history_stats::HistoryStats;
 use super::plan::{self, Step};
 use super::scenario::Scenario;
-use super::sight::Sight;
 use super::workload::Workload;
 use crate::ending::Ending;
 use crate::fault::effect::Effect;
@@ -80,7 +80,7 @@ pub(crate) struct Result {
     seed: u64,
     operations: usize,
     #[serde(flatten)]
-    sight: Sight,
+    stats: HistoryStats,
     /// Writes of unknown outcome that were settled by another client later.
     settled: u64,
     leaders: usize,
@@ -106,7 +106,7 @@ impl Result {
         let begun = Instant::now();
         let judged = checker::check(history, &Limits::default());
         let checked_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let sight = Sight::of(history);
+        let stats = HistoryStats::of(history);
         let Findings(mut reasons) = found;
         match judged {
             Verdict::Linearizable => {}
@@ -116,7 +116,7 @@ impl Result {
         if scenario.workload == Workload::Bank {
             reasons.extend(wrong_total(history).map(|why| (Ending::Violation, why)));
         }
-        reasons.extend(vacuous(scenario, broken, leaders, settled, &sight).into_iter().map(|why| (Ending::Inconclusive, why)));
+        reasons.extend(vacuous(scenario, broken, leaders, settled, &stats).into_iter().map(|why| (Ending::Inconclusive, why)));
         // The exit codes are ordered by severity: violation, unknown, late, inconclusive.
         reasons.sort_by_key(|(ending, _)| *ending as u8);
         let ending = reasons.first().map_or(Ending::Passed, |(ending, _)| *ending);
@@ -131,7 +131,7 @@ impl Result {
             exit_code: ending as u8,
             seed,
             operations: history.ops().len(),
-            sight,
+            stats,
             settled,
             leaders,
             faults: broken.lines(),
@@ -156,21 +156,21 @@ fn wrong_total(history: &History) -> Option<String> {
 }
 
 /// The reasons why the run has proved nothing, if there are any.
-fn vacuous(scenario: &Scenario, broken: &Broken<'_>, leaders: usize, settled: u64, sight: &Sight) -> Vec<String> {
+fn vacuous(scenario: &Scenario, broken: &Broken<'_>, leaders: usize, settled: u64, stats: &HistoryStats) -> Vec<String> {
     let mut why = Vec::new();
-    if sight.ok == 0 {
+    if stats.ok == 0 {
         why.push("no call succeeded".to_owned());
     }
-    if sight.contended_reads == 0 {
+    if stats.contended_reads == 0 {
         why.push("no read was concurrent with a write of its key".to_owned());
     }
     if plan::deposes(broken.steps) && leaders < 2 {
         why.push("faults affected leaders, but no other leader was seen".to_owned());
     }
-    if scenario.workload == Workload::Bank && sight.committed == 0 {
+    if scenario.workload == Workload::Bank && stats.committed == 0 {
         why.push("no transfer was committed".to_owned());
     }
-    if scenario.workload == Workload::Cached && sight.from_memory == 0 {
+    if scenario.workload == Workload::Cached && stats.from_memory == 0 {
         why.push("no read came from the memory of a client".to_owned());
     }
     if scenario.workload == Workload::Session && settled == 0 {
@@ -208,7 +208,7 @@ impl fmt::Display for Result {
                 vain => writeln!(f, "; {vain} were not possible")?,
             }
         }
-        let Sight { ok, fail, unknown, unknown_applied, committed, contended_reads, from_memory, longest_gap_ms } = &self.sight;
+        let HistoryStats { ok, fail, unknown, unknown_applied, committed, contended_reads, from_memory, longest_gap_ms } = &self.stats;
         writeln!(f, "{} operations: {ok} ok, {fail} failed, {unknown} unknown ({unknown_applied} of them applied)", self.operations)?;
         writeln!(f, "{committed} transactions committed, {contended_reads} contended reads")?;
         if *from_memory > 0 {

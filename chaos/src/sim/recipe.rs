@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use sim::{Less, Plan, Profile};
+use sim::{Omissions, Plan, Profile};
 
 pub(crate) struct Recipe {
     pub(crate) node_count: usize,
     pub(crate) profile: Profile,
     /// The parts that are left out of every plan.
-    pub(crate) less: Less,
+    pub(crate) omissions: Omissions,
     pub(crate) sabotage: bool,
 }
 
@@ -18,12 +18,12 @@ impl Recipe {
     }
 
     pub(crate) fn plan(&self, seed: u64) -> Plan {
-        self.less.of(&self.drawn(seed))
+        self.omissions.of(&self.drawn(seed))
     }
 
     /// The command that repeats a run.
     pub(crate) fn command(&self, seed: u64) -> String {
-        format!("chaos sim --seed {seed} {self}{}", self.less)
+        format!("chaos sim --seed {seed} {self}{}", self.omissions)
     }
 }
 

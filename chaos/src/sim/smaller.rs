@@ -13,7 +13,7 @@ pub(crate) fn find(failure: &sim::Failure, recipe: &Recipe, interrupt: &Interrup
     let (drawn, before) = (recipe.drawn(failure.seed), recipe.plan(failure.seed));
     let shown = io::stderr().is_terminal();
     let mut interrupted = false;
-    let shrunk = sim::shrink(&drawn, recipe.less.clone(), failure, &mut |tried| {
+    let shrunk = sim::shrink(&drawn, recipe.omissions.clone(), failure, &mut |tried| {
         if shown {
             let _ = write!(io::stderr(), "\r{tried} plans tried "); // progress only
         }
@@ -23,7 +23,7 @@ pub(crate) fn find(failure: &sim::Failure, recipe: &Recipe, interrupt: &Interrup
     if shown {
         let _ = writeln!(io::stderr()); // as above
     }
-    let smaller = Recipe { less: shrunk.less, ..*recipe };
+    let smaller = Recipe { omissions: shrunk.omissions, ..*recipe };
     let after = smaller.plan(failure.seed);
     let (clerks, clerks_before) = (after.workload.clerk_count, before.workload.clerk_count);
     let (faults, faults_before) = (after.faults.len(), before.faults.len());
@@ -33,7 +33,7 @@ pub(crate) fn find(failure: &sim::Failure, recipe: &Recipe, interrupt: &Interrup
         "{} plans tried{stopped}: {faults} of {faults_before} faults and {clerks} of {clerks_before} clients are enough",
         shrunk.tried
     )?;
-    for (number, planned) in smaller.less.happening(&drawn).map(|number| (number, &drawn.faults[number])) {
+    for (number, planned) in smaller.omissions.happening(&drawn).map(|number| (number, &drawn.faults[number])) {
         writeln!(out, "  {:.6} s, fault {number}: {}", planned.at_us as f64 / 1e6, planned.fault)?;
     }
     writeln!(out, "it fails with: {}: {}", shrunk.failure.rule, shrunk.failure.detail.lines().next().unwrap_or_default())?;

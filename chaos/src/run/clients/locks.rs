@@ -6,7 +6,7 @@ use clerk::{Answer, Ask, Clerk, ClerkError, Lock, WriteOutcome};
 use wire::{Condition, KeyWrite, OwnedTransaction};
 
 use super::Client;
-use crate::run::events::{LockStep, What};
+use crate::run::events::{EventKind, LockStep};
 use crate::run::perform::now_ns;
 
 /// A lock and the key that is written under it have the same name.
@@ -166,6 +166,6 @@ impl Client {
     }
 
     fn tell_step(&self, call_ns: Option<u64>, position: Option<u64>, claim: &Claim, step: LockStep) -> Result<(), String> {
-        self.tell(call_ns, position, What::Lock { lock: claim.name.clone(), token: claim.lock.token().0, step })
+        self.tell(call_ns, position, EventKind::Lock { lock: claim.name.clone(), token: claim.lock.token().0, step })
     }
 }

@@ -8,7 +8,7 @@ use wire::LeaseOp;
 
 use super::Client;
 use super::watcher::found;
-use crate::run::events::What;
+use crate::run::events::EventKind;
 use crate::run::perform::now_ns;
 
 const PREFIX: &str = "service/";
@@ -32,7 +32,7 @@ impl Client {
     /// A service registers, renews its lease for some seconds, and ends. `None`: a write had no definite answer, so a new clerk is needed.
     fn live(&mut self, clerk: &mut Clerk) -> Result<Option<()>, String> {
         let ttl_ms = self.rng.u64(2_000..=4_000);
-        let granted = self.write(clerk, Ask::Lease(LeaseOp::Grant { ttl_ms }), What::Grant { ttl_ms })?;
+        let granted = self.write(clerk, Ask::Lease(LeaseOp::Grant { ttl_ms }), EventKind::Grant { ttl_ms })?;
         let Some(lease) = granted.map(|written| LeaseId::granted_at(written.position)) else { return Ok(None) };
         for key in 0..KEYS {
             if self.put(clerk, key, lease)?.is_none() {
@@ -46,7 +46,7 @@ impl Client {
             let written = match self.rng.u32(..8) {
                 0..3 => {
                     let keep = Ask::Lease(LeaseOp::Keep { lease });
-                    self.write(clerk, keep, What::Keep { lease: lease.0.get(), ttl_ms })?
+                    self.write(clerk, keep, EventKind::Keep { lease: lease.0.get(), ttl_ms })?
                 }
                 3 => self.put(clerk, key, lease)?,
                 _ => {
@@ -61,7 +61,7 @@ impl Client {
             }
         }
         if self.rng.bool() {
-            return Ok(self.write(clerk, Ask::Lease(LeaseOp::Revoke { lease }), What::Revoke { lease: lease.0.get() })?.map(drop));
+            return Ok(self.write(clerk, Ask::Lease(LeaseOp::Revoke { lease }), EventKind::Revoke { lease: lease.0.get() })?.map(drop));
         }
         // It dies. The next service may register the same keys before this lease ends; then they must stay.
         let pause_ms = self.rng.u64(..2 * ttl_ms);
@@ -75,14 +75,14 @@ impl Client {
         let (key, value) = (format!("{PREFIX}{}/{key}", self.number), format!("c{}t{}", self.number, now_ns(self.options.start)));
         let ttl_ms = self.rng.u64(300..2_000);
         let (lease, what) = match has_own {
-            true => (NewLease::Ttl { ttl_ms }, What::PutWithTtl { key: key.clone(), value: value.clone(), ttl_ms }),
-            false => (lease.into(), What::Put { key: key.clone(), value: value.clone(), lease: lease.0.get() }),
+            true => (NewLease::Ttl { ttl_ms }, EventKind::PutWithTtl { key: key.clone(), value: value.clone(), ttl_ms }),
+            false => (lease.into(), EventKind::Put { key: key.clone(), value: value.clone(), lease: lease.0.get() }),
         };
         self.write(clerk, Ask::PutLeased { key: key.into(), expect: None, lease, value: value.into() }, what)
     }
 
     /// `None`: no definite answer.
-    fn write(&mut self, clerk: &mut Clerk, ask: Ask, what: What) -> Result<Option<Written>, String> {
+    fn write(&mut self, clerk: &mut Clerk, ask: Ask, what: EventKind) -> Result<Option<Written>, String> {
         let call_ns = now_ns(self.options.start);
         let call = clerk.submit(ask, self.options.timeout);
         let written = match clerk.wait(call) {
@@ -92,7 +92,9 @@ impl Client {
         };
         let is_refused = written.as_ref().is_some_and(|written| written.outcome == WriteOutcome::LeaseNotFound);
         let what = match what {
-            What::Keep { lease, .. } | What::Put { lease, .. } | What::Revoke { lease } if is_refused => What::Refused { lease },
+            EventKind::Keep { lease, .. } | EventKind::Put { lease, .. } | EventKind::Revoke { lease } if is_refused => {
+                EventKind::Refused { lease }
+            }
             what => what,
         };
         self.tell(Some(call_ns), written.as_ref().map(|written| written.position.0), what)?;
@@ -111,7 +113,7 @@ impl Client {
         let call = clerk.submit(ask, self.options.timeout);
         match clerk.wait(call) {
             Ok(Answer::Page(page)) => {
-                let what = What::Read { key, found: page.items.iter().map(found).collect() };
+                let what = EventKind::Read { key, found: page.items.iter().map(found).collect() };
                 self.tell((!is_stale).then_some(call_ns), Some(page.position.0), what)
             }
             Ok(other) => unreachable!("nobody asked for {other:?}"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clerk::{Change, ChangeKind, Item, Range, Update, WatchOptions};
 
 use super::Client;
-use crate::run::events::{KeyState, What};
+use crate::run::events::{EventKind, KeyState};
 
 /// After this many updates the view of a watcher is recorded.
 const VIEW_EVERY: u64 = 16;
@@ -54,7 +54,7 @@ impl Client {
                             }
                         }
                         let since = position.replace(now).expect("the state comes first").0;
-                        self.tell(None, Some(now.0), What::Changes { since, changes })?;
+                        self.tell(None, Some(now.0), EventKind::Changes { since, changes })?;
                     }
                     Err(error) => {
                         self.tolerate(&error)?;
@@ -72,7 +72,7 @@ impl Client {
 
     /// Records the keys as a watcher knows them: that must be their state at the position of its last update.
     fn tell_view(&self, position: Option<u64>, view: &View) -> Result<(), String> {
-        let what = What::Read { key: None, found: view.values().cloned().collect() };
+        let what = EventKind::Read { key: None, found: view.values().cloned().collect() };
         if position.is_some() { self.tell(None, position, what) } else { Ok(()) }
     }
 }

@@ -11,7 +11,7 @@ use super::memory::is_from_memory;
 pub(crate) const STALE_SINCE_NS: u64 = 0;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
-pub(crate) struct Sight {
+pub(crate) struct HistoryStats {
     pub(crate) ok: usize,
     pub(crate) fail: usize,
     pub(crate) unknown: usize,
@@ -27,28 +27,28 @@ pub(crate) struct Sight {
     pub(crate) longest_gap_ms: u64,
 }
 
-impl Sight {
-    pub(crate) fn of(history: &History) -> Sight {
-        let mut sight = Sight { contended_reads: contended_reads(history.ops()), ..Sight::default() };
+impl HistoryStats {
+    pub(crate) fn of(history: &History) -> HistoryStats {
+        let mut stats = HistoryStats { contended_reads: contended_reads(history.ops()), ..HistoryStats::default() };
         let mut ends: Vec<u64> = Vec::new();
         for op in history.ops() {
             match &op.outcome {
                 Outcome::Ok(answer) => {
-                    sight.ok += 1;
-                    sight.committed += usize::from(matches!((&op.call, answer), (Call::Transaction { .. }, Answer::Done)));
-                    sight.from_memory += usize::from(is_from_memory(op));
+                    stats.ok += 1;
+                    stats.committed += usize::from(matches!((&op.call, answer), (Call::Transaction { .. }, Answer::Done)));
+                    stats.from_memory += usize::from(is_from_memory(op));
                     ends.extend(op.return_ns);
                 }
-                Outcome::Fail => sight.fail += 1,
+                Outcome::Fail => stats.fail += 1,
                 Outcome::Unknown => {
-                    sight.unknown += 1;
-                    sight.unknown_applied += usize::from(op.position.is_some());
+                    stats.unknown += 1;
+                    stats.unknown_applied += usize::from(op.position.is_some());
                 }
             }
         }
         ends.sort_unstable();
-        sight.longest_gap_ms = ends.windows(2).map(|pair| (pair[1] - pair[0]) / 1_000_000).max().unwrap_or(0);
-        sight
+        stats.longest_gap_ms = ends.windows(2).map(|pair| (pair[1] - pair[0]) / 1_000_000).max().unwrap_or(0);
+        stats
     }
 }
 
@@ -94,10 +94,10 @@ mod tests {
         Op::new(2, Call::Get { key: key.into() }, call).ok(end, Answer::Value(None))
     }
 
-    fn sight(ops: &[Op]) -> Sight {
+    fn stats(ops: &[Op]) -> HistoryStats {
         let mut history = History::new();
         ops.iter().for_each(|op| history.push(op.clone()).expect("a good operation"));
-        Sight::of(&history)
+        HistoryStats::of(&history)
     }
 
     #[test]
@@ -112,17 +112,17 @@ mod tests {
             (get(b"other", 15, 16), false),
         ] {
             let ops: Vec<Op> = writes.iter().cloned().chain([read.clone()]).collect();
-            assert_eq!(sight(&ops).contended_reads, usize::from(is_contended), "{read:?}");
+            assert_eq!(stats(&ops).contended_reads, usize::from(is_contended), "{read:?}");
         }
         let scan = Op::new(3, Call::Scan { from: None, to: None, limit: None }, 15).ok(16, Answer::List(Vec::new()));
-        assert_eq!(sight(&[put(10, 20), scan]).contended_reads, 1);
+        assert_eq!(stats(&[put(10, 20), scan]).contended_reads, 1);
     }
 
     #[test]
     fn the_longest_gap_is_between_two_successes() {
         let ms = 1_000_000;
         let failed = Op::new(1, Call::Get { key: b"k".into() }, 0).fail(40 * ms);
-        let sight = sight(&[get(b"k", 0, 10 * ms), failed, get(b"k", 0, 75 * ms)]);
-        assert_eq!((sight.ok, sight.fail, sight.longest_gap_ms), (2, 1, 65));
+        let stats = stats(&[get(b"k", 0, 10 * ms), failed, get(b"k", 0, 75 * ms)]);
+        assert_eq!((stats.ok, stats.fail, stats.longest_gap_ms), (2, 1, 65));
     }
 }

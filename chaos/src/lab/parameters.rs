@@ -11,7 +11,7 @@ pub(crate) struct Length {
 
 /// The parameters of a case.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms {
+pub(crate) struct Parameters {
     pub(crate) clients: usize,
     pub(crate) servers: usize,
     pub(crate) unreliable: bool,
