@@ -7,7 +7,7 @@ use serde::Serialize;
 
 /// The node that logs, as it was then.
 #[derive(Default, Serialize)]
-pub(crate) struct Who {
+pub(crate) struct LogFields {
     pub(crate) node: String,
     pub(crate) role: String,
     pub(crate) term: u64,
@@ -25,8 +25,8 @@ impl Journal {
     }
 
     /// Returns whether the journal has taken the line, without waiting for it. The message must be one line.
-    pub(crate) fn send(&self, priority: u8, who: &Who, message: &str) -> bool {
-        let Who { node, role, term } = who;
+    pub(crate) fn send(&self, priority: u8, fields: &LogFields, message: &str) -> bool {
+        let LogFields { node, role, term } = fields;
         let text = format!(
             "MESSAGE={node} {role} t{term}: {message}\nPRIORITY={priority}\nSYSLOG_IDENTIFIER=kvnode\n\
              KVRAFT_NODE={node}\nKVRAFT_ROLE={role}\nKVRAFT_TERM={term}\n"
@@ -44,13 +44,13 @@ mod tests {
         let (journal, reader) = UnixDatagram::pair().unwrap();
         journal.set_nonblocking(true).unwrap();
         let journal = Journal(journal);
-        let who = Who { node: "n2".to_owned(), role: "leader".to_owned(), term: 3 };
-        assert!(journal.send(6, &who, "elected"));
+        let fields = LogFields { node: "n2".to_owned(), role: "leader".to_owned(), term: 3 };
+        assert!(journal.send(6, &fields, "elected"));
         let mut datagram = [0; 1024];
         let len = reader.recv(&mut datagram).unwrap();
         let expected =
             "MESSAGE=n2 leader t3: elected\nPRIORITY=6\nSYSLOG_IDENTIFIER=kvnode\nKVRAFT_NODE=n2\nKVRAFT_ROLE=leader\nKVRAFT_TERM=3\n";
         assert_eq!(std::str::from_utf8(&datagram[..len]), Ok(expected));
-        while journal.send(6, &who, "nobody reads this") {}
+        while journal.send(6, &fields, "nobody reads this") {}
     }
 }

@@ -24,7 +24,7 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
 use crate::cli::{LogArgs, LogFormat};
-use crate::journal::{Journal, Who};
+use crate::journal::{Journal, LogFields};
 
 /// Buffered lines: an hour of a healthy node, a second of a failing one.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
@@ -45,7 +45,7 @@ impl Log {
     /// Starts logging for this process. Call it once.
     pub(crate) fn start(node: &str, args: &LogArgs) -> Result<Log, String> {
         let log = Log::new(args.log_format);
-        log.set_who(node, "starting", Term(0));
+        log.set_fields(node, "starting", Term(0));
         let subscriber = tracing_subscriber::registry().with(log.clone()).with(args.log.clone());
         tracing::subscriber::set_global_default(subscriber).map_err(|error| error.to_string())?;
         if let Err(error) = unblock_stderr() {
@@ -59,8 +59,8 @@ impl Log {
     }
 
     /// Sets the beginning of the lines from now on.
-    pub(crate) fn set_who(&self, node: &str, role: impl fmt::Display, term: Term) {
-        self.lines().who = Who { node: node.to_owned(), role: role.to_string(), term: term.0 };
+    pub(crate) fn set_fields(&self, node: &str, role: impl fmt::Display, term: Term) {
+        self.lines().fields = LogFields { node: node.to_owned(), role: role.to_string(), term: term.0 };
     }
 
     /// Writes what stderr accepts now.
@@ -130,7 +130,7 @@ struct Lines {
     is_journal: bool,
     journal: Option<Journal>,
     has_colours: bool,
-    who: Who,
+    fields: LogFields,
     bytes: Vec<u8>,
     lost: u64,
 }
@@ -140,14 +140,14 @@ impl Lines {
         let has_colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let is_journal = is_journal();
         let journal = if is_journal && format == LogFormat::Text { Journal::connect() } else { None };
-        Lines { format, is_journal, journal, has_colours, who: Who::default(), bytes: Vec::new(), lost: 0 }
+        Lines { format, is_journal, journal, has_colours, fields: LogFields::default(), bytes: Vec::new(), lost: 0 }
     }
 
     /// Adds a line, or counts it as lost.
     fn add(&mut self, level: Level, message: &str) {
         // Lines that wait come first.
         if let Some(journal) = self.journal.as_ref().filter(|_| self.bytes.is_empty() && self.lost == 0)
-            && journal.send(priority(level), &self.who, &one_line(message))
+            && journal.send(priority(level), &self.fields, &one_line(message))
         {
             return;
         }
@@ -176,13 +176,13 @@ impl Lines {
             time: String,
             level: &'a str,
             #[serde(flatten)]
-            who: &'a Who,
+            fields: &'a LogFields,
             message: &'a str,
         }
-        let (priority, Who { node, role, term }) = (self.priority(level), &self.who);
+        let (priority, LogFields { node, role, term }) = (self.priority(level), &self.fields);
         let time = || humantime::format_rfc3339_micros(SystemTime::now()).to_string();
         if self.format == LogFormat::Json {
-            let document = Document { time: time(), level: level.as_str(), who: &self.who, message };
+            let document = Document { time: time(), level: level.as_str(), fields: &self.fields, message };
             return format!("{priority}{}\n", serde_json::to_string(&document).expect("text and numbers"));
         }
         let message = one_line(message);
@@ -264,8 +264,8 @@ mod tests {
     use super::*;
 
     fn lines(format: LogFormat, is_journal: bool) -> Lines {
-        let who = Who { node: "n2".to_owned(), role: "follower".to_owned(), term: 3 };
-        Lines { format, is_journal, journal: None, has_colours: false, who, bytes: Vec::new(), lost: 0 }
+        let fields = LogFields { node: "n2".to_owned(), role: "follower".to_owned(), term: 3 };
+        Lines { format, is_journal, journal: None, has_colours: false, fields, bytes: Vec::new(), lost: 0 }
     }
 
     #[test]

@@ -201,7 +201,7 @@ pub(crate) fn start(
     if audit.is_some() {
         node.keep_audit();
     }
-    log.set_who(&identity.name, node.raft().role(), node.raft().term());
+    log.set_fields(&identity.name, node.raft().role(), node.raft().term());
     tracing::info!("node {} of cluster {}, data in {}, log {first} to {last}", identity.node.0, identity.cluster_id, dir.display());
     tracing::info!("kvnode {}, which supports level {LEVEL_MAX}", env!("CARGO_PKG_VERSION"));
     let client_socket = listeners[0].address;

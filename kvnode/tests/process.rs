@@ -130,7 +130,7 @@ impl Client {
     }
 
     /// Retries, for a node that may refuse clients for a moment.
-    fn connect_patiently(node: &Node) -> Client {
+    fn connect_with_retries(node: &Node) -> Client {
         let start = Instant::now();
         loop {
             let mut client = Client::greet(node, &Hello::Client { cluster_id: None, token: None });
@@ -342,11 +342,11 @@ fn a_connection_to_the_wrong_port_or_cluster_is_refused_with_a_reason() {
 fn a_peer_is_accepted_only_by_its_own_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_first_of_three(&dir);
-    let door = node.said_address("peers at ");
+    let peer_addr = node.said_address("peers at ");
     let ours = Client::greet(&node, &Hello::Client { cluster_id: None, token: None }).welcome().unwrap().cluster_id;
     for (cluster_id, refused) in [(ours, None), (ClusterId(ours.0 ^ 1), Some(RefusedReason::WrongCluster)), (ours, None)] {
         let hello = Hello::Peer { cluster_id, purpose: Purpose::Control, peer: n2() };
-        let mut peer = Client::greet_at(&door, &hello);
+        let mut peer = Client::greet_at(&peer_addr, &hello);
         let answer = peer.read(|frame| wire::decode_peer_welcome(frame).unwrap());
         assert_eq!(answer.map(|hello| hello.node).map_err(|refused| refused.reason), refused.map_or(Ok(NodeId(1)), Err));
     }
@@ -362,7 +362,7 @@ fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
     node.wait_for_line("this node has 16 clients already");
     assert_eq!(first.get(b"k").as_deref(), Some(&b"v"[..]));
     drop(crowd);
-    let mut later = Client::connect_patiently(&node);
+    let mut later = Client::connect_with_retries(&node);
     assert_eq!(later.get(b"k").as_deref(), Some(&b"v"[..]));
 }
 
@@ -377,7 +377,7 @@ fn a_node_without_free_descriptors_still_serves() {
     node.wait_for_line("no file descriptor is left");
     assert_eq!(first.get(b"k").as_deref(), Some(&b"v"[..]));
     drop(crowd);
-    let mut later = Client::connect_patiently(&node);
+    let mut later = Client::connect_with_retries(&node);
     assert_eq!(later.get(b"k").as_deref(), Some(&b"v"[..]));
     let log = std::fs::read_to_string(&node.log).unwrap();
     assert_eq!(log.matches("no file descriptor is left").count(), 1, "{log}");

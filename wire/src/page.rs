@@ -33,14 +33,14 @@ encoded! {
         /// Empty if only keys were requested.
         pub value: Vec<u8>,
         /// Its lease, if it has one.
-        pub lease: Option<KeyLease> as Behind,
+        pub lease: Option<KeyLease> as TrailingLease,
     }
 }
 
 /// The lease of an item: `Items` has those of all items behind the last one.
-struct Behind;
+struct TrailingLease;
 
-impl Field<'_, Option<KeyLease>> for Behind {
+impl Field<'_, Option<KeyLease>> for TrailingLease {
     #[cfg(test)]
     const TYPE_NAME: &'static str = "behind the last item";
 

@@ -93,20 +93,21 @@ impl Announcements {
         self.forget_logged(members);
         let is_newer = |known: &Location| known.disk_id == location.disk_id && known.start_number < location.start_number;
         let has_room = members.count() > 0 || self.moved.len() < MEMBERS_MAX;
-        if node != self.own.node && has_room && self.is_news(members, node, &location) && self.moved.get(&node).is_none_or(is_newer) {
+        if node != self.own.node && has_room && self.is_new_address(members, node, &location) && self.moved.get(&node).is_none_or(is_newer)
+        {
             self.moved.insert(node, location);
         }
     }
 
     fn forget_logged(&mut self, members: &Members) {
         let mut moved = std::mem::take(&mut self.moved);
-        moved.retain(|node, location| self.is_news(members, *node, location));
+        moved.retain(|node, location| self.is_new_address(members, *node, location));
         self.moved = moved;
     }
 
     /// Whether the log has neither this start of the member nor a later one, and no other disk of it. The address may be the one in the log: entries that
     /// this node has not applied yet may name another one, at which the member was in between.
-    fn is_news(&self, members: &Members, node: NodeId, location: &Location) -> bool {
+    fn is_new_address(&self, members: &Members, node: NodeId, location: &Location) -> bool {
         let may_be_member = members.contains(node) || members.count() == 0;
         let is_logged = members.announced(node).is_some_and(|announced| location.start_number <= announced.start.number);
         may_be_member && !is_logged && self.disk_id(members, node).is_none_or(|disk_id| disk_id == location.disk_id)

@@ -21,7 +21,7 @@ use super::connection::{Client, CloseReason, Connection, ConnectionKey, Connecti
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
 use super::stream::{Stream, StreamEnd};
-use exchange::{Ask, Exchange};
+use exchange::{Exchange, HttpRequestKind};
 use head::Head;
 use response::Response;
 
@@ -31,19 +31,19 @@ enum Task {
     Members,
     /// For a script of the page at this address, if there is one.
     Scrape(Option<String>),
-    Ask(Ask),
+    HttpRequestKind(HttpRequestKind),
 }
 
 /// `call`: for a write. Its birth index is the present position.
 fn task(head: &Head<'_>, body: &[u8], call: CallId) -> Task {
     match (head.path, head.method) {
         ("/livez", "GET" | "HEAD") => Task::Respond(Response::text("200 OK", "alive")),
-        ("/readyz", "GET" | "HEAD") => Task::Ask(Ask::IsReady),
+        ("/readyz", "GET" | "HEAD") => Task::HttpRequestKind(HttpRequestKind::IsReady),
         ("/metrics", "GET" | "HEAD") => Task::Scrape(head.origin.map(str::to_owned)),
         ("/", "GET" | "HEAD") => Task::Respond(page::page()),
         ("/members", "GET" | "HEAD") => Task::Members,
         ("/" | "/livez" | "/readyz" | "/members" | "/metrics", _) => Task::Respond(Response::not_allowed("GET, HEAD")),
-        _ => keys::ask(head, body, call).map_or_else(Task::Respond, Task::Ask),
+        _ => keys::ask(head, body, call).map_or_else(Task::Respond, Task::HttpRequestKind),
     }
 }
 
@@ -71,7 +71,7 @@ impl Server {
         let mut task = next_task(stream, exchange, request_bytes, call)?;
         let (from, token) = ((&stream.socket, *remote), exchange.token.take());
         let takes_tokens = node.takes_tokens();
-        let is_for_all = matches!(task, Some(Task::Respond(_) | Task::Ask(Ask::IsReady)));
+        let is_for_all = matches!(task, Some(Task::Respond(_) | Task::HttpRequestKind(HttpRequestKind::IsReady)));
         let mut refusal = None;
         if task.is_some() && !is_for_all {
             let identify = |credentials| node.identify(client_id(key), credentials);
@@ -111,13 +111,13 @@ impl Server {
             Task::Respond(response) => response,
             Task::Members => self.members(),
             Task::Scrape(origin) => self.metrics(origin.as_deref()),
-            Task::Ask(ask) if self.is_for_this_node(key, &ask) => {
+            Task::HttpRequestKind(ask) if self.is_for_this_node(key, &ask) => {
                 if let Some((exchange, _)) = self.network.exchange(key) {
                     exchange.ask = ask;
                 }
                 return self.ask_node(key, received);
             }
-            Task::Ask(_) => Response::text(
+            Task::HttpRequestKind(_) => Response::text(
                 "403 Forbidden",
                 "no member has this name: use an address, or start the node with --advertise-http NAME:PORT",
             ),
@@ -128,10 +128,10 @@ impl Server {
     }
 
     /// Checks the `Host` header against DNS rebinding. TLS makes the check unnecessary.
-    fn is_for_this_node(&mut self, key: ConnectionKey, ask: &Ask) -> bool {
+    fn is_for_this_node(&mut self, key: ConnectionKey, ask: &HttpRequestKind) -> bool {
         let is_secured = self.network.get_mut(key).is_some_and(|connection| connection.stream.socket.is_encrypted());
         let host = self.network.exchange(key).map(|(exchange, _)| std::mem::take(&mut exchange.host)).unwrap_or_default();
-        is_secured || matches!(ask, Ask::IsReady) || keys::is_known(&host, self.network.http_addrs.values())
+        is_secured || matches!(ask, HttpRequestKind::IsReady) || keys::is_known(&host, self.network.http_addrs.values())
     }
 
     fn ask_node(&mut self, key: ConnectionKey, now: Instant) {

@@ -43,7 +43,7 @@ impl Server {
                     tracing::warn!("snapshot aborted because too much was written meanwhile, retrying")
                 }
                 Event::Role { role, term, leader, reason } => {
-                    self.log.set_who(&self.name, role, *term);
+                    self.log.set_fields(&self.name, role, *term);
                     let led = std::mem::replace(&mut self.leads, *role == RoleName::Leader);
                     let because = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
                     match (role, leader) {

@@ -47,13 +47,13 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let mut events = Events::with_capacity(POLL_EVENTS_MAX);
-    let doors = [ListenerKind::Client, ListenerKind::Peer];
-    let mut streams: Vec<TcpStream> = doors
+    let listeners = [ListenerKind::Client, ListenerKind::Peer];
+    let mut streams: Vec<TcpStream> = listeners
         .iter()
         .flat_map(|kind| [*kind; CROWD])
         .map(|kind| TcpStream::connect(server.listeners[kind as usize].address).unwrap())
         .collect();
-    while doors.iter().any(|kind| server.network.count(*kind) < CROWD) {
+    while listeners.iter().any(|kind| server.network.count(*kind) < CROWD) {
         server.turn(&mut events).unwrap();
     }
 

@@ -17,7 +17,7 @@ use crate::server::limits::{HTTP_ANSWER_MAX, HTTP_WATCH_MS};
 pub(crate) struct Exchange {
     /// When the node was asked.
     pub(crate) since: Instant,
-    pub(crate) ask: Ask,
+    pub(crate) ask: HttpRequestKind,
     /// Path and query. Empty: the first request is not whole yet.
     pub(crate) target: String,
     /// The `Host` header.
@@ -38,7 +38,7 @@ pub(crate) struct Exchange {
 
 /// The request to the node.
 #[derive(Debug)]
-pub(crate) enum Ask {
+pub(crate) enum HttpRequestKind {
     /// Whether it could answer a linearizable read.
     IsReady,
     Get {
@@ -79,15 +79,17 @@ impl Keys {
     }
 }
 
-impl Ask {
+impl HttpRequestKind {
     pub(crate) fn request(&self) -> Request<'_> {
         match self {
-            Ask::IsReady => Request::GetMany { stale: false, keys: Vec::new() },
-            Ask::Get { key, .. } | Ask::Version { key } => Request::Get { key },
-            Ask::Write { command, .. } => Request::Write { command },
-            Ask::List(Keys(from, to)) => Request::Scan(Scan { stale: false, keys_only: false, from, to: to.as_deref(), limit: None }),
-            Ask::Page { scan } => Request::ScanNext { scan: *scan },
-            Ask::Watch { keys: Keys(from, to), since, wait_ms } => {
+            HttpRequestKind::IsReady => Request::GetMany { stale: false, keys: Vec::new() },
+            HttpRequestKind::Get { key, .. } | HttpRequestKind::Version { key } => Request::Get { key },
+            HttpRequestKind::Write { command, .. } => Request::Write { command },
+            HttpRequestKind::List(Keys(from, to)) => {
+                Request::Scan(Scan { stale: false, keys_only: false, from, to: to.as_deref(), limit: None })
+            }
+            HttpRequestKind::Page { scan } => Request::ScanNext { scan: *scan },
+            HttpRequestKind::Watch { keys: Keys(from, to), since, wait_ms } => {
                 Request::Watch(Watch { from, to: to.as_deref(), since: *since, keys_only: false, wait_ms: *wait_ms })
             }
         }
@@ -99,7 +101,7 @@ impl Exchange {
         let (is_head, closes, continued, is_begun, goes_on) = Default::default();
         Exchange {
             since: now,
-            ask: Ask::IsReady,
+            ask: HttpRequestKind::IsReady,
             target: String::new(),
             host: String::new(),
             token: None,
@@ -121,7 +123,7 @@ impl Exchange {
     /// The node was asked. It has copied a command that it needs.
     pub(crate) fn asked(&mut self, now: Instant) {
         (self.since, self.goes_on) = (now, false);
-        if let Ask::Write { command, .. } = &mut self.ask {
+        if let HttpRequestKind::Write { command, .. } = &mut self.ask {
             *command = Vec::new();
         }
     }
@@ -133,17 +135,19 @@ impl Exchange {
     /// Responds with the reply of the node. `leader`: where the leader serves HTTP, if another node leads.
     pub(crate) fn reply(&mut self, reply: &Reply, leader: Option<&str>, out: &mut Vec<u8>) {
         let response = match (&self.ask, reply) {
-            (Ask::IsReady, Reply::Page(_)) => Response::text("200 OK", "ready"),
-            (Ask::IsReady, Reply::NotLeader { .. }) => unavailable("there is no leader that this node can reach"),
-            (Ask::Get { known, .. }, Reply::Value { position, value }) => found(value.as_ref(), *position, known),
-            (Ask::Write { key, .. }, Reply::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. })) => {
-                (self.ask, self.goes_on) = (Ask::Version { key: key.clone() }, true);
+            (HttpRequestKind::IsReady, Reply::Page(_)) => Response::text("200 OK", "ready"),
+            (HttpRequestKind::IsReady, Reply::NotLeader { .. }) => unavailable("there is no leader that this node can reach"),
+            (HttpRequestKind::Get { known, .. }, Reply::Value { position, value }) => found(value.as_ref(), *position, known),
+            (HttpRequestKind::Write { key, .. }, Reply::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. })) => {
+                (self.ask, self.goes_on) = (HttpRequestKind::Version { key: key.clone() }, true);
                 return;
             }
-            (Ask::Write { next_version, .. }, Reply::Written(written)) => done(written, *next_version),
-            (Ask::Version { .. }, Reply::Value { value, .. }) => precondition_failed(value.as_ref().map_or(0, |value| value.version)),
-            (Ask::List(_) | Ask::Page { .. }, Reply::Page(page)) => return self.page(page, out),
-            (Ask::Watch { .. }, Reply::Changes { position, changes }) => return self.changes(*position, changes, out),
+            (HttpRequestKind::Write { next_version, .. }, Reply::Written(written)) => done(written, *next_version),
+            (HttpRequestKind::Version { .. }, Reply::Value { value, .. }) => {
+                precondition_failed(value.as_ref().map_or(0, |value| value.version))
+            }
+            (HttpRequestKind::List(_) | HttpRequestKind::Page { .. }, Reply::Page(page)) => return self.page(page, out),
+            (HttpRequestKind::Watch { .. }, Reply::Changes { position, changes }) => return self.changes(*position, changes, out),
             // The status is sent. Without the end of the response its client knows that something is missing.
             _ if self.is_begun => return self.closes = true,
             (_, Reply::NotLeader { .. }) if let Some(leader) = leader => {
@@ -169,7 +173,7 @@ impl Exchange {
         if page.last {
             response::end(out);
         } else {
-            (self.ask, self.goes_on) = (Ask::Page { scan: page.scan }, true);
+            (self.ask, self.goes_on) = (HttpRequestKind::Page { scan: page.scan }, true);
         }
     }
 
@@ -192,19 +196,19 @@ impl Exchange {
                 out.extend_from_slice(format!("id: {}\n\n", reached.0).as_bytes());
             }
         });
-        if let Ask::Watch { since, wait_ms, .. } = &mut self.ask {
+        if let HttpRequestKind::Watch { since, wait_ms, .. } = &mut self.ask {
             (*since, *wait_ms, self.goes_on) = (reached, HTTP_WATCH_MS, true);
         }
     }
 
     /// Whether only the client can end the response.
     pub(crate) fn is_endless(&self) -> bool {
-        matches!(self.ask, Ask::Watch { .. })
+        matches!(self.ask, HttpRequestKind::Watch { .. })
     }
 
     /// Whether the node should have replied by now.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
-        let wait_ms = if let Ask::Watch { wait_ms, .. } = self.ask { wait_ms } else { 0 };
+        let wait_ms = if let HttpRequestKind::Watch { wait_ms, .. } = self.ask { wait_ms } else { 0 };
         now.duration_since(self.since) >= HTTP_ANSWER_MAX + Duration::from_millis(wait_ms.into())
     }
 
@@ -213,7 +217,7 @@ impl Exchange {
         self.closes = true;
         match &self.ask {
             _ if self.is_begun => {}
-            Ask::Write { .. } => self.respond(&unknown(), out),
+            HttpRequestKind::Write { .. } => self.respond(&unknown(), out),
             _ => self.respond(&unavailable("no answer from a majority of the members"), out),
         }
     }
@@ -263,7 +267,7 @@ mod tests {
     /// The response to a write.
     fn response(reply: &Reply, leader: Option<&str>) -> String {
         let mut exchange = Exchange::new(Instant::now());
-        exchange.ask = Ask::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
+        exchange.ask = HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
         exchange.target = "/kv/k".to_owned();
         let mut out = Vec::new();
         exchange.reply(reply, leader, &mut out);
@@ -300,7 +304,7 @@ mod tests {
     #[test]
     fn a_response_that_has_begun_ends_without_its_end_if_the_node_cannot_go_on() {
         let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
-        exchange.ask = Ask::List(Keys::with_prefix(Vec::new()));
+        exchange.ask = HttpRequestKind::List(Keys::with_prefix(Vec::new()));
         let page = Page { scan: 7, position: Index(9), age_ms: None, last: false, items: Vec::new() };
         exchange.reply(&Reply::Page(page), None, &mut out);
         assert!(exchange.goes_on && !exchange.closes);
@@ -314,7 +318,7 @@ mod tests {
     #[test]
     fn the_changes_of_a_transaction_have_one_id_together() {
         let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
-        exchange.ask = Ask::Watch { keys: Keys::with_prefix(Vec::new()), since: Index(1), wait_ms: 0 };
+        exchange.ask = HttpRequestKind::Watch { keys: Keys::with_prefix(Vec::new()), since: Index(1), wait_ms: 0 };
         let change = |position, key: &str| Change {
             position: Index(position),
             kind: wire::ChangeKind::Delete,
@@ -328,6 +332,6 @@ mod tests {
         let text = String::from_utf8(out).unwrap();
         let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
         assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 3), "{text}");
-        assert!(matches!(exchange.ask, Ask::Watch { since: Index(8), wait_ms: HTTP_WATCH_MS, .. }) && exchange.goes_on);
+        assert!(matches!(exchange.ask, HttpRequestKind::Watch { since: Index(8), wait_ms: HTTP_WATCH_MS, .. }) && exchange.goes_on);
     }
 }

@@ -6,12 +6,12 @@ use percent_encoding::percent_decode_str;
 use raft::Index;
 use wire::{CallId, Condition, Expect, KeyWrite, Op, OwnedTransaction, encode_write};
 
-use super::exchange::{Ask, Keys};
+use super::exchange::{HttpRequestKind, Keys};
 use super::head::Head;
 use super::response::Response;
 
 /// The request to the node, or an immediate response.
-pub(super) fn ask(head: &Head<'_>, body: &[u8], call: CallId) -> Result<Ask, Response<'static>> {
+pub(super) fn ask(head: &Head<'_>, body: &[u8], call: CallId) -> Result<HttpRequestKind, Response<'static>> {
     let one_key = match head.path {
         "/kv" | "/kv/" | "/watch" => None,
         path => Some(
@@ -42,26 +42,26 @@ pub(super) fn is_known<'a>(host: &str, mut advertised: impl Iterator<Item = &'a 
 }
 
 /// `GET /kv/?prefix=P`.
-fn list(query: &str) -> Result<Ask, Response<'static>> {
+fn list(query: &str) -> Result<HttpRequestKind, Response<'static>> {
     let [prefix] = parameters(query, ["prefix"])?;
-    Ok(Ask::List(Keys::with_prefix(prefix)))
+    Ok(HttpRequestKind::List(Keys::with_prefix(prefix)))
 }
 
 /// `GET /watch?prefix=P&since=N`. Without N it begins at `now`.
-fn watch(head: &Head<'_>, now: Index) -> Result<Ask, Response<'static>> {
+fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'static>> {
     let [prefix, since] = parameters(head.query, ["prefix", "since"])?;
     // A client that has lost its connection repeats the URL, and adds the last id that it has seen.
     let since = head.last_event_id.map_or(since, |id| id.as_bytes().to_vec());
     let since = if since.is_empty() { Some(now) } else { number(&since).map(Index) };
     let since = since.ok_or_else(|| bad("since is a position, which is a number"))?;
     // The first reply comes at once, and decides the status.
-    Ok(Ask::Watch { keys: Keys::with_prefix(prefix), since, wait_ms: 0 })
+    Ok(HttpRequestKind::Watch { keys: Keys::with_prefix(prefix), since, wait_ms: 0 })
 }
 
 /// A request for one key. A write is the only call of its session.
-fn of_key(head: &Head<'_>, key: Vec<u8>, body: &[u8], call: CallId) -> Result<Ask, Response<'static>> {
+fn of_key(head: &Head<'_>, key: Vec<u8>, body: &[u8], call: CallId) -> Result<HttpRequestKind, Response<'static>> {
     match (head.method, head.query) {
-        ("GET" | "HEAD", "") => Ok(Ask::Get { key, known: head.if_none_match.unwrap_or_default().to_owned() }),
+        ("GET" | "HEAD", "") => Ok(HttpRequestKind::Get { key, known: head.if_none_match.unwrap_or_default().to_owned() }),
         ("PUT" | "DELETE", "") | ("POST", "append") => Ok(write(head.method, key, expected(head)?, body, call)),
         ("GET" | "HEAD" | "PUT" | "DELETE" | "POST", _) => {
             Err(bad("a key takes GET, PUT, DELETE, and POST with ?append, without other parameters"))
@@ -70,7 +70,7 @@ fn of_key(head: &Head<'_>, key: Vec<u8>, body: &[u8], call: CallId) -> Result<As
     }
 }
 
-fn write(method: &str, key: Vec<u8>, expected: Option<Expect<'_>>, value: &[u8], call: CallId) -> Ask {
+fn write(method: &str, key: Vec<u8>, expected: Option<Expect<'_>>, value: &[u8], call: CallId) -> HttpRequestKind {
     let (mut transaction, mut next_version) = (OwnedTransaction::default(), 0);
     let op = match (method, expected) {
         ("PUT", None) => Op::Put { key: &key, value },
@@ -92,7 +92,7 @@ fn write(method: &str, key: Vec<u8>, expected: Option<Expect<'_>>, value: &[u8],
     };
     let mut command = Vec::new();
     encode_write(&call, &op, &mut command);
-    Ask::Write { command, key, next_version }
+    HttpRequestKind::Write { command, key, next_version }
 }
 
 /// The condition of a write.
