@@ -112,11 +112,11 @@ impl fmt::Debug for Ran {
 }
 
 /// `KVCLI_TIMEOUT` for tests that are not about time: on a busy machine an election may take longer than the default.
-pub const PATIENT: &str = "60s";
+pub const LONG_TIMEOUT: &str = "60s";
 
 /// A command for `kvcli` with these arguments and, by default, a long timeout.
 pub fn kvcli_command<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Command {
     let mut command = programs::command(programs::kvcli());
-    command.args(args).env("KVCLI_TIMEOUT", PATIENT);
+    command.args(args).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
     command
 }

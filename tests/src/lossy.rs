@@ -13,7 +13,7 @@ use crate::wait::{WAIT_MAX, wait_until};
 use crate::{Cluster, Ran, place, raw};
 
 /// One proxy for every node of a cluster. The nodes announce the proxies' addresses as their own, so clients never learn the real ones.
-pub struct Ways {
+pub struct Proxies {
     /// `--endpoints` for all proxies.
     pub endpoints: String,
     traffic: Arc<Traffic>,
@@ -30,11 +30,11 @@ struct Traffic {
     held: Mutex<Vec<(TcpStream, Vec<u8>)>>,
 }
 
-impl Ways {
+impl Proxies {
     /// Creates the proxies for a cluster whose nodes have not been started yet. They end with the test program.
-    pub fn to(cluster: &mut Cluster) -> Ways {
+    pub fn to(cluster: &mut Cluster) -> Proxies {
         let traffic = Arc::new(Traffic::default());
-        let ways = cluster.nodes.iter_mut().map(|node| {
+        let proxies = cluster.nodes.iter_mut().map(|node| {
             // Another test program may take an address after we have checked that it is free.
             let listener = (0..10).find_map(|_| TcpListener::bind((place::loopback(), place::CLIENT_PORT)).ok()).expect("a free address");
             let address = listener.local_addr().expect("an address").to_string();
@@ -42,8 +42,8 @@ impl Ways {
             open(listener, node.client_addr.clone(), &traffic);
             address
         });
-        let endpoints = ways.collect::<Vec<_>>().join(",");
-        Ways { endpoints, traffic }
+        let endpoints = proxies.collect::<Vec<_>>().join(",");
+        Proxies { endpoints, traffic }
     }
 
     /// Begins or ends the loss of replies. Handshakes and redirects to another node still pass, so that requests reach the leader.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::cli::PATIENT;
+use crate::cli::LONG_TIMEOUT;
 use crate::wait::{WAIT_MAX, wait_for, wait_until};
 use crate::{Ran, process, programs};
 
@@ -85,7 +85,7 @@ impl Machine {
         command.arg(format!("--wdns={}", root().display()));
         // That of this run does not exist there if it is below `/tmp`.
         command.args(["sh", "-euc", script]).envs([
-            ("KVCLI_TIMEOUT", PATIENT),
+            ("KVCLI_TIMEOUT", LONG_TIMEOUT),
             ("KVCLI_TLS", "/srv/certs/client-admin.pem"),
             ("TMPDIR", "/tmp"),
         ]);

@@ -155,8 +155,8 @@ fn a_certificate_of_another_ca_is_refused() {
     // While one CA replaces the other, both are in the file.
     let both = ca.dir.path().join("both.crt");
     std::fs::write(&both, [ca.file(), other.file()].map(|file| std::fs::read_to_string(file).unwrap()).concat()).unwrap();
-    let patient = node(&Files { ca: both.clone(), ..good });
-    assert_eq!(meet(Some(&patient), Some(&client(&both, &foreign))), ["hello", "world"]);
+    let with_both_cas = node(&Files { ca: both.clone(), ..good });
+    assert_eq!(meet(Some(&with_both_cas), Some(&client(&both, &foreign))), ["hello", "world"]);
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_client_without_certificate_is_refused() {
 }
 
 #[test]
-fn one_side_without_tls_is_told_by_both() {
+fn both_sides_get_an_error_if_only_one_uses_tls() {
     let ca = Ca::new();
     let n1 = ca.node("n1");
     assert_told(meet(Some(&node(&n1)), None), "this address expects TLS", "world");

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_a_lock_is_answered_at_once_when_its_own_claim_has_changed() {
+    fn a_lock_waiter_is_answered_at_once_when_its_claim_changes() {
         let (mut watches, claim) = (Watches::default(), |token| (b"lock"[..].into(), Index(token)));
         for (client, token) in [(1, 5), (2, 6), (3, 5)] {
             watches.wait(request(client), ReadQuery::Claim(claim(token)), false, WAIT_US, 0);

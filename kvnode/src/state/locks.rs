@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn those_behind_a_claim_that_gives_up_waiting_join_the_holders() {
+    fn shared_claims_get_the_lock_when_the_exclusive_claim_before_them_ends() {
         let mut locks = locks(&[(1, true), (2, false), (3, true), (4, true)]);
         assert_eq!(remove(&mut locks, 2), [3, 4]);
         assert_eq!(held(&locks), [1, 3, 4]);

@@ -7,7 +7,7 @@ use clerk::Token;
 use serde_json::{Value, json};
 use tests::client::Client;
 use tests::disk::SmallDisk;
-use tests::lossy::Ways;
+use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, Ran, host, wait_until};
 
@@ -106,10 +106,10 @@ fn a_killed_node_continues_its_trace_without_repeated_lines() {
 #[test]
 fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
     let mut cluster = prepare(3);
-    let ways = Ways::to(&mut cluster);
+    let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
     cluster.wait_healthy();
-    let ran = ways.unheard(|| Ran::kvcli(["--endpoints", &ways.endpoints, "append", "k", "once,", "--timeout", "1s"]));
+    let ran = proxies.unheard(|| Ran::kvcli(["--endpoints", &proxies.endpoints, "append", "k", "once,", "--timeout", "1s"]));
     let line = finish_line(&ran);
     let token: Token = line.split(' ').nth(2).and_then(|token| token.parse().ok()).unwrap_or_else(|| panic!("no token: {line}"));
     let is_it = |line: &&Value| line["session"] == format!("{:032x}", token.session.0) && line["seq"] == token.seq;

@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Stdio;
 
-use tests::lossy::Ways;
+use tests::lossy::Proxies;
 use tests::{Cluster, Ran, process, programs};
 
 fn lines(numbers: impl Iterator<Item = usize>) -> Vec<u8> {
@@ -92,13 +92,13 @@ fn a_file_may_have_any_name() {
 #[test]
 fn the_resume_command_works_for_a_file_with_an_unusual_name() {
     let mut cluster = Cluster::prepare(3);
-    let ways = Ways::to(&mut cluster);
+    let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    Ran::kvcli(["--endpoints", &ways.endpoints, "wait", "--all"]).expect_code(0);
+    Ran::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
     let path = cluster.path().join(OsStr::from_bytes(b"it's\xff\n"));
     std::fs::write(&path, b"once,").expect("a file");
-    let args = ["--endpoints", &ways.endpoints, "--timeout", "1s", "append", "k", "--file"].map(OsStr::new);
-    let ran = ways.unheard(|| Ran::kvcli(args.into_iter().chain([path.as_os_str()])));
+    let args = ["--endpoints", &proxies.endpoints, "--timeout", "1s", "append", "k", "--file"].map(OsStr::new);
+    let ran = proxies.unheard(|| Ran::kvcli(args.into_iter().chain([path.as_os_str()])));
     let line = ran.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: kvcli ")).unwrap_or_else(|| panic!("{ran}"));
     let line = format!("exec {} --timeout 60s {line}", programs::kvcli().display());
     for _ in 0..2 {
@@ -112,12 +112,12 @@ fn the_resume_command_works_for_a_file_with_an_unusual_name() {
 #[test]
 fn a_token_settles_only_its_own_command_at_its_own_cluster() {
     let mut cluster = Cluster::prepare(1);
-    let ways = Ways::to(&mut cluster);
+    let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", &ways.endpoints], args].concat());
+    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["put", "k", "v"]).expect_code(0);
-    let unknown = ways.unheard(|| kvcli(&["--timeout", "1s", "cas", "k", "--version", "1", "w"]));
+    let unknown = proxies.unheard(|| kvcli(&["--timeout", "1s", "cas", "k", "--version", "1", "w"]));
     let token = unknown.stderr.split_whitespace().skip_while(|word| *word != "--resume").nth(1).expect("a token");
     let before = kvcli(&["dump"]).expect_code(0).stdout;
     let others: [&[&str]; 9] = [

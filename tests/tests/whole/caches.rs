@@ -203,7 +203,7 @@ fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
 }
 
 #[test]
-fn what_a_paused_client_had_buffered_never_happens_if_others_have_written_meanwhile() {
+fn the_buffered_writes_of_a_paused_client_are_dropped_after_writes_of_others() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
     let mut client = Helper::start(env!("CARGO_BIN_EXE_write_buffered"), &cluster, "app/", ttl);
     let mut writer = cluster.clerk();
@@ -231,7 +231,7 @@ fn what_a_paused_client_had_buffered_never_happens_if_others_have_written_meanwh
 }
 
 #[test]
-fn of_what_a_killed_client_had_buffered_all_has_happened_or_nothing() {
+fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
     let cluster = Cluster::start(3);
     let mut reader = cluster.clerk();
     for _ in 0..3 {

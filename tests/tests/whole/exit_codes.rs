@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use tests::cli::kvcli_command;
 use tests::client::Client;
 use tests::cluster::CALM_TICKS;
-use tests::lossy::Ways;
+use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, Ran, Status, place, process, programs, wait_until};
 
@@ -122,24 +122,25 @@ fn kvcli_exits_1_and_3_with_an_unhealthy_cluster() {
 #[test]
 fn kvcli_exits_4_5_and_130_after_lost_replies() {
     let mut cluster = Cluster::prepare(3);
-    let ways = Ways::to(&mut cluster);
+    let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", &ways.endpoints], args].concat());
+    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
     kvcli(&["wait", "--all"]).expect_code(0);
 
     // 4: it may have happened.
-    let unknown = ways.unheard(|| kvcli(&["append", "k", "v", "--timeout", "1s"])).expect_says(&["unknown", "finish safely with: kvcli"]);
-    ways.lose_replies(true);
+    let unknown =
+        proxies.unheard(|| kvcli(&["append", "k", "v", "--timeout", "1s"])).expect_says(&["unknown", "finish safely with: kvcli"]);
+    proxies.lose_replies(true);
     // 3: a read is never unknown.
     expect(3, kvcli(&["get", "k", "--timeout", "1s"]), &["not done, safe to retry"]);
 
     // 130: Ctrl-C. A pending write is unknown then, a read just ends.
     let interrupted = |args: &[&str]| {
-        let before = ways.lost();
-        let mut command = kvcli_command([&["--endpoints", &ways.endpoints, "--timeout", "60s"], args].concat());
+        let before = proxies.lost();
+        let mut command = kvcli_command([&["--endpoints", &proxies.endpoints, "--timeout", "60s"], args].concat());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let child = process::spawn(command).expect("kvcli starts");
-        wait_until("it is asked and its answer is lost", WAIT_MAX, || ways.lost() > before);
+        wait_until("it is asked and its answer is lost", WAIT_MAX, || proxies.lost() > before);
         process::signal(&child, Signal::SIGINT);
         let output = child.wait_with_output().expect("it ends");
         assert_eq!(output.status.code(), Some(130), "{args:?}");
@@ -149,7 +150,7 @@ fn kvcli_exits_4_5_and_130_after_lost_replies() {
     assert!(said.contains("finish safely with: kvcli"), "{said}");
     let said = interrupted(&["get", "k"]);
     assert!(!said.contains("finish safely"), "{said}");
-    ways.lose_replies(false);
+    proxies.lose_replies(false);
 
     // 5: the write is not sent to another cluster, and the token stays valid.
     let token = unknown.stderr.split_whitespace().skip_while(|word| *word != "--resume").nth(1).expect("a token");

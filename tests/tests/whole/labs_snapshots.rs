@@ -46,7 +46,7 @@ impl Putter {
 }
 
 /// First two of three nodes serve, then one of them and the third, which needs a snapshot.
-fn who_was_cut_off_is_needed_next(conditional: bool, case: &str) {
+fn rejoined_node_completes_the_majority(conditional: bool, case: &str) {
     let mut cluster = Cluster::start_with_log(3, MaxLog::LABS);
     let sampler = Sampler::start(&cluster);
     let mut versions = Versions::new();
@@ -137,7 +137,7 @@ fn one_key_again_and_again(conditional: bool, case: &str) {
 
 #[test]
 fn k_b1_snapshot_for_a_disconnected_node_that_the_majority_then_needs() {
-    who_was_cut_off_is_needed_next(false, "K-B1");
+    rejoined_node_completes_the_majority(false, "K-B1");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn k_b2_snapshot_size_of_one_key() {
 
 #[test]
 fn m_k14_snapshot_for_a_disconnected_node_that_the_majority_then_needs() {
-    who_was_cut_off_is_needed_next(true, "M-K14");
+    rejoined_node_completes_the_majority(true, "M-K14");
 }
 
 #[test]

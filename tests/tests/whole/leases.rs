@@ -57,7 +57,7 @@ fn a_kept_lease_outlives_its_leaders_and_ends_when_nobody_keeps_it() {
 }
 
 #[test]
-fn keeping_a_lease_ends_when_nobody_answers_before_anybody_else_can_have_it() {
+fn keeping_a_lease_fails_before_it_expires_if_no_node_answers() {
     let mut cluster = Cluster::start(1);
     let lease = cluster.clerk().grant_lease(Duration::from_secs(4)).expect("it serves").to_string();
     let mut command = cluster.kvcli_command(&cluster.endpoints(), ["lease", "keep", &lease, "--every", "100ms"]);

@@ -253,7 +253,7 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
 
 /// A cluster whose leader leads on for 100 seconds without replies: on a busy machine it may take long to send 160 MiB, and to sync 64 of
 /// them.
-fn patient_cluster() -> (Cluster, usize) {
+fn cluster_with_long_timeouts() -> (Cluster, usize) {
     let mut cluster = Cluster::prepare(3);
     // A log that is never compacted has no limit of its own.
     cluster.run_args = vec!["--max-log-bytes=-1".into()];
@@ -281,7 +281,7 @@ fn put_command(session: u128, birth_index: Index, key: &[u8], value: &[u8]) -> V
 #[test]
 fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing() {
     const OFFERED: usize = 160;
-    let (mut cluster, leader) = patient_cluster();
+    let (mut cluster, leader) = cluster_with_long_timeouts();
     pause_all_but(&mut cluster, leader);
     // Three connections, each with the maximum number of pending requests.
     let mut raws: Vec<Raw> = Vec::new();
@@ -339,7 +339,7 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     assert!(hard > 1_400, "a limit of {hard} open files leaves no room for {CONNECTIONS} connections (ulimit -Hn)");
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("what is allowed");
-    let (mut cluster, leader) = patient_cluster();
+    let (mut cluster, leader) = cluster_with_long_timeouts();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let mut raws: Vec<Raw> = (0..CONNECTIONS).map(|_| Raw::client(&cluster.nodes[leader].client_addr).0).collect();
     pause_all_but(&mut cluster, leader);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use tests::lossy::Ways;
+use tests::lossy::Proxies;
 use tests::status::Status;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, Ran, host, wait_until};
@@ -59,17 +59,17 @@ fn unfinished(cluster: &mut Cluster, endpoints: &str, path: &Path, timeout: &str
 #[test]
 fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     let mut cluster = Cluster::prepare(3);
-    let ways = Ways::to(&mut cluster);
+    let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    Ran::kvcli(["--endpoints", &ways.endpoints, "wait", "--all"]).expect_code(0);
+    Ran::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
     let (path, loaded) = file(&cluster);
-    let ran = unfinished(&mut cluster, &ways.endpoints, &path, "1s", |_, stop| ways.hold_requests(stop));
-    ways.hold_requests(false);
+    let ran = unfinished(&mut cluster, &proxies.endpoints, &path, "1s", |_, stop| proxies.hold_requests(stop));
+    proxies.hold_requests(false);
     let line = finish_line(&ran);
     paste(&line).expect_code(0);
     let dump = || cluster.kvcli(["dump"]).expect_code(0).stdout;
     assert!(dump() == loaded, "what is dumped is not what was loaded");
-    let late = ways.let_requests_arrive();
+    let late = proxies.let_requests_arrive();
     assert!(late > 0, "the network held nothing, so that this test shows nothing");
     host::report(format!("{late} requests were late"));
     assert!(dump() == loaded, "what came late took effect");

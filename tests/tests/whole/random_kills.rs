@@ -86,7 +86,7 @@ fn storm(cluster: &mut Cluster, random: &mut fastrand::Rng) -> usize {
     faults
 }
 
-fn weather(size: usize) {
+fn kill_at_random(size: usize) {
     let mut random = fastrand::Rng::with_seed(host::seed() ^ size as u64);
     let mut cluster = Cluster::start(size);
     let register = Register::default();
@@ -125,10 +125,10 @@ fn weather(size: usize) {
 
 #[test]
 fn three_nodes_under_kills_and_pauses_lose_and_duplicate_nothing() {
-    weather(3);
+    kill_at_random(3);
 }
 
 #[test]
 fn five_nodes_under_kills_and_pauses_lose_and_duplicate_nothing() {
-    weather(5);
+    kill_at_random(5);
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use nix::sys::signal::Signal;
-use tests::cli::{PATIENT, Ran, kvcli_command};
+use tests::cli::{LONG_TIMEOUT, Ran, kvcli_command};
 use tests::{Cluster, host, place, process, programs, wait_for};
 
 /// Everything below a directory.
@@ -142,7 +142,7 @@ fn run_commands(commands: &str) -> Ran {
     let path = std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path");
     let mut command = programs::command("bash");
     command.args(["-c", &script]).current_dir(dir.path());
-    command.env("PATH", path).env("KVCLI_TIMEOUT", PATIENT).env("KVCLI_ENDPOINTS", format!("{address}:{}", place::CLIENT_PORT));
+    command.env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", format!("{address}:{}", place::CLIENT_PORT));
     let ran = Ran::run(command, b"").expect_code(0);
     assert!(!running_with(dir.path()), "{ran}");
     ran

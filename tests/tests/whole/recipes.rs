@@ -1,6 +1,6 @@
 //! The scripts of docs/recipes.md.
 
-use tests::cli::{PATIENT, Ran};
+use tests::cli::{LONG_TIMEOUT, Ran};
 use tests::{Cluster, place, programs};
 
 /// Runs the script under this heading, and then some commands that wait for its effect; returns what it has written, which they find in `output`.
@@ -16,7 +16,7 @@ fn run(heading: &str, then: &str) -> String {
         .args(["-c", &format!("set -eu\nexec > output\ntrap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n{script}\n{then}")])
         .current_dir(dir.path());
     command.env("PATH", std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"));
-    command.env("KVCLI_TIMEOUT", PATIENT).env("KVCLI_ENDPOINTS", cluster.endpoints());
+    command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
     Ran::run(command, b"").expect_code(0);
     std::fs::read_to_string(dir.path().join("output")).expect("text")
 }

@@ -1,8 +1,8 @@
 //! A write of unknown outcome is settled by the printed command: afterwards it has happened once, whatever the outcome of the first attempt, and
 //! whatever has happened to the cluster since.
 
-use tests::cli::PATIENT;
-use tests::lossy::Ways;
+use tests::cli::LONG_TIMEOUT;
+use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, Ran, programs, wait_until};
 
@@ -19,7 +19,7 @@ pub(crate) fn paste(line: &str) -> Ran {
     let kvcli = programs::kvcli();
     let path = format!("{}:{}", kvcli.parent().expect("a directory").display(), std::env::var("PATH").unwrap_or_default());
     let mut command = programs::command("sh");
-    command.args(["-c", line]).env("PATH", path).env("KVCLI_TIMEOUT", PATIENT);
+    command.args(["-c", line]).env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
     Ran::run(command, b"")
 }
 
@@ -107,15 +107,15 @@ fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_restart
 /// The nodes execute the write, but their replies are lost.
 fn done_unheard_then_settled(meanwhile: Meanwhile) {
     let mut cluster = Cluster::prepare(3);
-    let ways = Ways::to(&mut cluster);
+    let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    let endpoints = &ways.endpoints;
+    let endpoints = &proxies.endpoints;
     let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", endpoints], args].concat());
     let value = || kvcli(&["get", "k"]).expect_code(0).stdout;
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["append", "k", "before,"]).expect_code(0);
 
-    let line = finish_line(&ways.unheard(|| kvcli(&["append", "k", "once,", "--timeout", "1s"])));
+    let line = finish_line(&proxies.unheard(|| kvcli(&["append", "k", "once,", "--timeout", "1s"])));
     wait_until("it takes effect, or this test shows nothing", WAIT_MAX, || value() == b"before,once,");
     let position = || kvcli(&["-o", "json", "get", "k"]).expect_code(0).stdout;
     let modified = |document: Vec<u8>| serde_json::from_slice::<serde_json::Value>(&document).expect("a document")["modified"].clone();

@@ -92,8 +92,8 @@ fn without_space_for_a_snapshot_the_log_grows_to_its_limit_and_nothing_is_lost()
     cluster.start_all();
     cluster.wait_healthy();
     let mut acknowledged = Acknowledged::default();
-    let mut patient = Client::new(&cluster.endpoints(), WAIT_MAX);
-    assert_eq!(acknowledged.put(&mut patient, 0..KEYS), None);
+    let mut waiting_client = Client::new(&cluster.endpoints(), WAIT_MAX);
+    assert_eq!(acknowledged.put(&mut waiting_client, 0..KEYS), None);
     wait_until("a snapshot is there, and neither one due nor a file on its way out", WAIT_MAX, || {
         let is_short = number_of(&cluster, 0, "log_bytes") <= MAX_LOG as u64 && number_of(&cluster, 0, "snapshot_index") > 0;
         is_short && !has_unfinished(&disk.path(""))
@@ -128,9 +128,9 @@ fn without_space_for_a_snapshot_the_log_grows_to_its_limit_and_nothing_is_lost()
     disk.free();
     wait_until("a snapshot is taken", WAIT_MAX, || number_of(&cluster, 0, "snapshot_index") > before);
     wait_until("it says so", WAIT_MAX, || cluster.log(0).contains(ROOM_AGAIN));
-    let mut patient = Client::new(&cluster.endpoints(), WAIT_MAX);
-    assert_eq!(acknowledged.put(&mut patient, refused..refused + KEYS), None);
-    acknowledged.check(&mut patient);
+    let mut waiting_client = Client::new(&cluster.endpoints(), WAIT_MAX);
+    assert_eq!(acknowledged.put(&mut waiting_client, refused..refused + KEYS), None);
+    acknowledged.check(&mut waiting_client);
 }
 
 #[test]

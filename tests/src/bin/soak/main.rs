@@ -2,7 +2,6 @@
 //! dumps of many keys, many idle connections, bursts of them, lines loaded against a bench, snapshots under kills and of a million keys, failovers.
 //! `cargo xtask soak [PART SECONDS]...`, see `USAGE`.
 
-mod beside; // what one client waits for, and what the disk alone takes
 mod bursts; // 17,000 connections at once
 mod compaction; // throughput with and without snapshots
 mod dumping; // dumps of 100,000 keys beside a writer and a bench
@@ -11,6 +10,7 @@ mod floods; // handshakes that never end
 mod heavy; // small writes from many clients, then large ones
 mod idle; // 4,000 connections that say nothing for long
 mod kills; // SIGKILL while snapshots are taken
+mod latency; // what one client waits for, and what the disk alone takes
 mod loading; // `kvcli load` against `kvcli bench`
 mod million; // snapshots, transfer and restart with a million keys
 

@@ -8,7 +8,7 @@ use tests::process::memory_kib;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, wait_for};
 
-use crate::beside::{Beside, beside};
+use crate::latency::{LatencySamples, measure_latency_during};
 
 const KEYS: usize = 1_000_000;
 const VALUE_LEN: usize = 100;
@@ -26,7 +26,8 @@ pub(crate) fn run(rounds: u64) -> bool {
     let raw_bytes = lines.len() - 2 * KEYS;
     println!("{KEYS} keys of {VALUE_LEN} bytes, {:.0} MiB of keys and values, three nodes:", mib(raw_bytes as u64));
     let start = Instant::now();
-    let (_, waited) = beside(&cluster, || cluster.kvcli_reading(lines.as_bytes(), ["--timeout", "60s", "load"]).expect_code(0));
+    let (_, waited) =
+        measure_latency_during(&cluster, || cluster.kvcli_reading(lines.as_bytes(), ["--timeout", "60s", "load"]).expect_code(0));
     println!("  loaded in {:.1} s; of another client meanwhile: {waited}", start.elapsed().as_secs_f64());
     let mut good = crate::same_term(&cluster, term);
 
@@ -87,7 +88,7 @@ fn round_of_writes(cluster: &mut Cluster, rows: &mut [Row; 3]) -> bool {
     let [without, taken, sent] = rows;
     cluster.run_args = ["--max-log-bytes", "-1"].map(String::from).into();
     let mut good = restart_all(cluster, |cluster| {
-        let (figures, waited) = beside(cluster, || writes_until(cluster, "no snapshot", || None::<()>, WINDOW));
+        let (figures, waited) = measure_latency_during(cluster, || writes_until(cluster, "no snapshot", || None::<()>, WINDOW));
         without.add(&figures, &waited);
     });
 
@@ -96,7 +97,7 @@ fn round_of_writes(cluster: &mut Cluster, rows: &mut [Row; 3]) -> bool {
         let leader = cluster.leader();
         let (start, before) = (Instant::now(), snapshot_index(cluster, leader));
         let is_taken = || (WINDOW <= start.elapsed() && before < snapshot_index(cluster, leader)).then_some(());
-        let (figures, waited) = beside(cluster, || writes_until(cluster, "a snapshot", is_taken, LONG));
+        let (figures, waited) = measure_latency_during(cluster, || writes_until(cluster, "a snapshot", is_taken, LONG));
         taken.add(&figures, &waited);
     });
 
@@ -114,7 +115,7 @@ fn round_of_writes(cluster: &mut Cluster, rows: &mut [Row; 3]) -> bool {
     let before = times(cluster);
     cluster.start_node(victim);
     let is_caught_up = || (before < times(cluster)).then_some(());
-    let (figures, waited) = beside(cluster, || writes_until(cluster, "it is caught up", is_caught_up, LONG));
+    let (figures, waited) = measure_latency_during(cluster, || writes_until(cluster, "it is caught up", is_caught_up, LONG));
     sent.add(&figures, &waited);
     cluster.wait_equal();
     good & crate::same_term(cluster, term)
@@ -143,7 +144,7 @@ impl Row {
         Row { what, puts_ms: Vec::new(), syncs_ms: Vec::new() }
     }
 
-    fn add(&mut self, figures: &str, waited: &Beside) {
+    fn add(&mut self, figures: &str, waited: &LatencySamples) {
         println!("  {}: {figures}; {waited}", self.what);
         self.puts_ms.push(waited.longest_put_ms());
         self.syncs_ms.push(waited.longest_sync_ms());

@@ -28,13 +28,13 @@ struct Timed {
 }
 
 /// The measured puts and raw syncs, in order.
-pub(crate) struct Beside {
+pub(crate) struct LatencySamples {
     puts: Vec<Timed>,
     syncs: Vec<Timed>,
 }
 
 /// Runs `act` while one client writes one value after the other, and a separate thread writes and syncs its own file on the same disk.
-pub(crate) fn beside<T>(cluster: &Cluster, act: impl FnOnce() -> T) -> (T, Beside) {
+pub(crate) fn measure_latency_during<T>(cluster: &Cluster, act: impl FnOnce() -> T) -> (T, LatencySamples) {
     let stop = AtomicBool::new(false);
     let (endpoints, file) = (cluster.endpoints(), cluster.path().join("raw"));
     std::thread::scope(|scope| {
@@ -49,7 +49,7 @@ pub(crate) fn beside<T>(cluster: &Cluster, act: impl FnOnce() -> T) -> (T, Besid
         let syncs = scope.spawn(|| raw_syncs(&stop, &file));
         let done = act();
         stop.store(true, Ordering::Relaxed);
-        (done, Beside { puts: puts.join().expect("the writer"), syncs: syncs.join().expect("the raw writer") })
+        (done, LatencySamples { puts: puts.join().expect("the writer"), syncs: syncs.join().expect("the raw writer") })
     })
 }
 
@@ -76,7 +76,7 @@ fn repeat(stop: &AtomicBool, pause: Duration, mut act: impl FnMut()) -> Vec<Time
     all
 }
 
-impl Beside {
+impl LatencySamples {
     /// The duration of the slowest put, milliseconds.
     pub(crate) fn longest_put_ms(&self) -> f64 {
         longest(&self.puts).map_or(0.0, |put| ms(put.took))
@@ -96,7 +96,7 @@ impl Beside {
 }
 
 /// `longest put 17.0 ms, p99 3.4 of 3508; raw sync 9.1 ms, p99 1.4 of 901, during that put 9.1 ms`
-impl fmt::Display for Beside {
+impl fmt::Display for LatencySamples {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (puts, syncs) = (Summary::of(&self.puts), Summary::of(&self.syncs));
         write!(f, "longest put {puts}; raw sync {syncs}, during that put ")?;
