@@ -17,10 +17,10 @@ use wire::image::KeyImage;
 
 pub(crate) use self::args::BackupArgs;
 use self::args::BackupCommand;
-use crate::calls::Interrupts;
 use crate::cli::Mode;
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
+use crate::interrupts::Interrupts;
 use crate::output::{document, say};
 use crate::progress::Progress;
 use crate::scans;

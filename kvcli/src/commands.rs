@@ -13,11 +13,12 @@ use text::words::quote;
 use wire::MemberRole;
 
 use crate::backups;
-use crate::calls::{self, Interrupts};
+use crate::calls;
 use crate::cli::{Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
 use crate::doctor;
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
+use crate::interrupts::Interrupts;
 use crate::leases;
 use crate::levels;
 use crate::load;

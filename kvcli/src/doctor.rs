@@ -9,11 +9,12 @@ use serde::Serialize;
 use wire::status::NodeSetup;
 use wire::{NodeStatus, RefusedReason};
 
-use crate::calls::{self, Interrupts};
+use crate::calls;
 use crate::cli::Mode;
 use crate::escape::escape;
 use crate::expiry;
 use crate::failure::{Failure, plainly};
+use crate::interrupts::Interrupts;
 use crate::members::start_line;
 use crate::output::{document, say, size};
 use crate::settings::{Settings, clerk};

@@ -8,9 +8,10 @@ use serde::Serialize;
 use text::table;
 use wire::{LeaseId, LeaseOp, LeaseStatus};
 
-use crate::calls::{self, Interrupts};
+use crate::calls;
 use crate::cli::{LeaseCommand, Mode, one_word};
 use crate::failure::{Failure, plainly};
+use crate::interrupts::Interrupts;
 use crate::output::{self, document, say};
 use crate::settings::{Settings, clerk};
 

@@ -12,6 +12,7 @@ mod escape; // escapes bytes for a terminal
 mod exit; // exit codes
 mod expiry; // warns before a certificate expires
 mod failure; // errors and their texts
+mod interrupts; // Ctrl-C and other signals
 mod json; // the JSON output for scripts
 mod leases; // `kvcli lease`
 mod levels; // `kvcli cluster`

@@ -14,10 +14,10 @@ use serde::Serialize;
 use text::table;
 
 use self::group::Group;
-use crate::calls::{self, Interrupts};
 use crate::cli::{LockArgs, Mode, one_word};
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
+use crate::interrupts::{Interrupts, ending_signals};
 use crate::json;
 use crate::output::{self, document, say};
 use crate::settings::{Settings, clerk};
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
         ClerkError::Unknown { endpoints, .. } => plainly(ClerkError::NotDone { endpoints }),
         error => plainly(error),
     })?;
-    let mut caught = calls::ending_signals();
+    let mut caught = ending_signals();
     caught.extend([Signal::SIGQUIT, Signal::SIGCHLD, Signal::SIGTTOU]);
     let signals = Interrupts::of(&caught)?;
     clerk.watch_descriptor(signals.descriptor()).map_err(plainly)?;

@@ -5,10 +5,11 @@ use std::os::unix::ffi::OsStringExt;
 
 use clerk::{Answer, Ask, Clerk, ClerkError, Item, Page, Range, Scan};
 
-use crate::calls::{self, Interrupts};
+use crate::calls;
 use crate::cli::{Mode, RangeArgs, ScanArgs};
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
+use crate::interrupts::Interrupts;
 use crate::lines;
 use crate::output::{self, Items, say};
 use crate::settings::{Settings, clerk};

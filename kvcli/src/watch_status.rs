@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clerk::{Overview, Verdict};
 
-use crate::calls::Interrupts;
 use crate::cli::Mode;
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
+use crate::interrupts::Interrupts;
 use crate::output;
 use crate::settings::Settings;
 use crate::shared_clerk::ClerkGuard;

@@ -10,8 +10,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::stat::{SFlag, fstat};
 
-use crate::calls::Interrupts;
 use crate::failure::Failure;
+use crate::interrupts::Interrupts;
 
 pub(super) struct Signals {
     interrupts: Interrupts,

@@ -1,0 +1,105 @@
+//! Receives Ctrl-C and other signals through a descriptor, so that a command can report its outcome before it ends.
+
+use std::cell::Cell;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::time::Duration;
+
+use anyhow::Context;
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+
+use crate::failure::Failure;
+
+/// Receives signals through a descriptor, instead of ending the process, until it is dropped.
+pub(crate) struct Interrupts {
+    signals: SigSet,
+    descriptor: SignalFd,
+    last: Cell<Option<Signal>>,
+}
+
+impl Interrupts {
+    /// Catches all signals that would end the process, so that it can report the outcome of its writes.
+    pub(crate) fn catch() -> Result<Interrupts, Failure> {
+        Interrupts::of(&ending_signals())
+    }
+
+    /// Receives these signals in the same way.
+    pub(crate) fn of(caught: &[Signal]) -> Result<Interrupts, Failure> {
+        let signals: SigSet = caught.iter().copied().collect();
+        signals.thread_block().context("cannot block a signal").map_err(Failure::Local)?;
+        let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
+        match SignalFd::with_flags(&signals, flags).context("cannot read signals") {
+            Ok(descriptor) => Ok(Interrupts { signals, descriptor, last: Cell::new(None) }),
+            Err(error) => {
+                let _ = signals.thread_unblock();
+                Err(Failure::Local(error))
+            }
+        }
+    }
+
+    /// Readable after Ctrl-C.
+    pub(crate) fn descriptor(&self) -> &SignalFd {
+        &self.descriptor
+    }
+
+    /// Runs `work` while Ctrl-C ends the process as usual, for work that cannot be interrupted otherwise.
+    pub(crate) fn let_through<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _ = self.signals.thread_unblock(); // cannot fail, since it was blocked
+        let done = work();
+        let _ = self.signals.thread_block(); // cannot fail either
+        done
+    }
+
+    pub(crate) fn came(&self) -> bool {
+        self.signal().is_some()
+    }
+
+    /// The last signal that has arrived.
+    pub(crate) fn last(&self) -> Signal {
+        self.last.get().unwrap_or(Signal::SIGINT)
+    }
+
+    /// The next signal that has arrived.
+    pub(crate) fn signal(&self) -> Option<Signal> {
+        let received = self.descriptor.read_signal().ok().flatten()?;
+        let signal = i32::try_from(received.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok());
+        self.last.set(signal);
+        signal
+    }
+
+    /// Sleeps. Returns whether Ctrl-C has ended that early.
+    pub(crate) fn within(&self, time: Duration) -> Result<bool, Failure> {
+        let timeout = PollTimeout::try_from(time).unwrap_or(PollTimeout::MAX);
+        match poll(&mut [PollFd::new(self.descriptor.as_fd(), PollFlags::POLLIN)], timeout) {
+            Ok(_) | Err(Errno::EINTR) => Ok(self.came()),
+            Err(error) => Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals"))),
+        }
+    }
+}
+
+impl AsFd for Interrupts {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+}
+
+impl Drop for Interrupts {
+    fn drop(&mut self) {
+        let _ = self.signals.thread_unblock(); // cannot fail, since it was blocked
+    }
+}
+
+/// The signals that end a process. Under `nohup` SIGHUP is ignored, and must stay so.
+pub(crate) fn ending_signals() -> Vec<Signal> {
+    let hangup = Some(Signal::SIGHUP).filter(|signal| !is_ignored(*signal));
+    [Signal::SIGINT, Signal::SIGTERM].into_iter().chain(hangup).collect()
+}
+
+/// Whether this process ignores the signal, as inherited from its parent.
+fn is_ignored(signal: Signal) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.unwrap_or_default() >> (signal as u64 - 1) & 1 == 1
+}
