@@ -48,8 +48,9 @@ use self::ids::RequestId;
 use self::servers::{Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
 use self::timers::Timers;
-use crate::ask::{Ask, Range};
+use crate::ask::Ask;
 use crate::error::ClerkError;
+use crate::range::Range;
 use crate::reason::{Reason, Tried};
 use crate::token::{Purpose, Token};
 

@@ -52,6 +52,7 @@
 mod answer; // results of calls
 pub mod ask; // calls and their limits
 pub mod core; // the client without I/O
+mod range; // a range of keys
 mod resolve; // name lookups without blocking
 pub mod transport; // the sockets of a core
 
@@ -69,7 +70,7 @@ pub mod transaction; // several keys at once, all or nothing
 pub mod watch; // changes of keys, as they happen
 
 pub use answer::{Answer, Page};
-pub use ask::{Ask, Expectation, Range, UserChange};
+pub use ask::{Ask, Expectation, UserChange};
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use clerk::{Clerk, DEFAULT_TIMEOUT, Options, Reading, StaleReading, Tls};
 pub use core::CallNumber;
@@ -78,6 +79,7 @@ pub use error::ClerkError;
 pub use lock::Lock;
 pub use namespace::Namespace;
 pub use overview::{Overview, Verdict};
+pub use range::Range;
 pub use reason::{Reason, Tried};
 pub use scan::Scan;
 pub use token::{Purpose, Token};

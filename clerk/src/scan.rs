@@ -6,10 +6,11 @@ use std::time::Duration;
 use raft::Index;
 use wire::Item;
 
-use crate::ask::{Ask, Range};
+use crate::ask::Ask;
 use crate::clerk::Clerk;
 use crate::core::{Answer, CallNumber, Cursor, Page};
 use crate::error::ClerkError;
+use crate::range::Range;
 
 /// Iterates over keys and values in byte order, all as of one point in time.
 ///

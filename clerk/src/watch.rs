@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use raft::Index;
 use wire::{Change, Item};
 
-use crate::ask::{Ask, Range};
+use crate::ask::Ask;
 use crate::clerk::Clerk;
 use crate::core::{Answer, CallNumber, Cursor, Page};
 use crate::error::ClerkError;
+use crate::range::Range;
 
 /// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;

@@ -14,11 +14,12 @@ use wire::{Condition, Item, KeyWrite, OwnedTransaction, Value, WriteOutcome, lim
 use super::content::Memory;
 use super::upkeep::{Job, Upkeep};
 use crate::answer::{Answer, Page};
-use crate::ask::{Ask, Range};
+use crate::ask::Ask;
 use crate::clerk::{Clerk, Reading, local};
 use crate::core::CallNumber;
 use crate::error::ClerkError;
 use crate::lock::since_boot;
+use crate::range::Range;
 use crate::transaction::{Keys, Transaction, run_until_done};
 use crate::transport::micros;
 

@@ -10,9 +10,10 @@ use wire::{ClaimState, Item, LeaseId, LeaseOp, Value, WriteOutcome};
 
 use super::content::{Claim, Content, Memory};
 use crate::answer::Answer;
-use crate::ask::{Ask, Range};
+use crate::ask::Ask;
 use crate::clerk::Reading;
 use crate::error::ClerkError;
+use crate::range::Range;
 
 /// The shortest pause before an unwanted claim is made again: the writer may write several keys. If most claims soon become unwanted, the pause grows.
 const UNWANTED_PAUSE_US: u64 = 10_000;
