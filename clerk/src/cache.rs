@@ -5,8 +5,9 @@
 //! the writers wait until the claim expires.
 
 mod buffered; // transactions that are written later
-mod cached; // the cache with its thread
+mod cached; // the cache
 mod content; // the cached keys and values
+mod thread; // makes the calls of a cache
 mod upkeep; // renews the claim, and fetches missed changes
 
 pub use self::buffered::Buffered;

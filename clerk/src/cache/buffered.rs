@@ -9,7 +9,8 @@ use std::time::Duration;
 use raft::Index;
 use wire::{KeyWrite, OwnedTransaction, Value, WriteOutcome, limits};
 
-use super::cached::{BufferEvent, CacheOptions, Cached, Call, now_us};
+use super::cached::{CacheOptions, Cached};
+use super::thread::{BufferEvent, Call, now_us};
 use crate::answer::Answer;
 use crate::clerk::{Clerk, Reading, local};
 use crate::error::ClerkError;

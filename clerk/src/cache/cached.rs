@@ -1,30 +1,26 @@
-//! The cache with its thread, which makes all calls.
+//! The cache: it reads from memory, and passes all other calls to its thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use raft::Index;
-use wire::{Condition, Item, KeyWrite, OwnedTransaction, Value, WriteOutcome, limits};
+use wire::{Item, KeyWrite, OwnedTransaction, Value, WriteOutcome, limits};
 
 use super::content::Memory;
-use super::upkeep::{Job, Upkeep};
+use super::thread::{BufferEvent, Call, Request, Thread, now_us};
+use super::upkeep::Upkeep;
 use crate::answer::{Answer, Page};
 use crate::ask::Ask;
 use crate::clerk::{Clerk, Reading, local};
-use crate::core::CallNumber;
 use crate::error::ClerkError;
-use crate::lock::since_boot;
 use crate::range::Range;
 use crate::transaction::{Keys, Transaction, run_until_done};
 use crate::transport::micros;
-
-/// The longest interval between two checks of the clock: a timeout does not advance while the machine is suspended.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Settings of a cache.
 #[derive(Clone, Copy, Debug)]
@@ -61,17 +57,6 @@ pub struct Cached {
     timeout: Duration,
 }
 
-/// Events for the thread that writes the buffer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum BufferEvent {
-    /// There is something in the buffer.
-    Written,
-    /// Others want to write the keys.
-    Unwanted,
-    /// The buffer was dropped.
-    Closed,
-}
-
 /// The thread ends when this is dropped, after a second at the latest.
 #[derive(Debug)]
 struct Handle {
@@ -80,24 +65,6 @@ struct Handle {
     /// Wakes it.
     wake: Arc<EventFd>,
     misses: AtomicU64,
-}
-
-#[derive(Debug)]
-struct Request {
-    call: Call,
-    answer: Answered,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum Call {
-    /// A read, or a write that does not fit into a transaction.
-    Plain(Ask),
-    /// A transaction that needs no check of the claim to be right, with the keys that it writes.
-    Write(OwnedTransaction, Vec<Vec<u8>>),
-    /// Keys to write if this claim still holds; otherwise nothing happens.
-    WriteUnder(Index, OwnedTransaction, Vec<Vec<u8>>),
-    /// Ends the claim if it is unwanted.
-    Leave,
 }
 
 impl Clerk {
@@ -264,165 +231,4 @@ impl Drop for Handle {
         // The thread releases the claim, so that other clients need not wait for its expiry.
         self.thread.take().map(JoinHandle::join);
     }
-}
-
-pub(super) fn now_us() -> u64 {
-    micros(since_boot())
-}
-
-/// Makes all calls of a cache.
-struct Thread {
-    clerk: Clerk,
-    prefix: Vec<u8>,
-    upkeep: Upkeep,
-    calls: BTreeMap<CallNumber, PendingCall>,
-    received: Receiver<Request>,
-    wake: Arc<EventFd>,
-    /// Is notified when the claim becomes unwanted.
-    buffer: Option<Sender<BufferEvent>>,
-    was_unwanted: bool,
-}
-
-/// The channel for the result of a call.
-type Answered = Sender<Result<Answer, ClerkError>>;
-
-enum PendingCall {
-    Job(Job),
-    Plain(Ask, Answered),
-    /// A scan of this range, with the pages so far.
-    Scan(Range, Vec<Item>, Answered),
-    Write(OwnWrite, Answered),
-}
-
-/// A write that checks this client's own claim.
-struct OwnWrite {
-    token: Index,
-    keys: Vec<Vec<u8>>,
-    /// Which check is that of the claim.
-    own_check: usize,
-    /// Without that check, to be tried again if the claim has ended.
-    again: Option<OwnedTransaction>,
-}
-
-impl Thread {
-    fn run(mut self) {
-        // Set when the cache is dropped: the deadline for ending the claim.
-        let mut until = None;
-        loop {
-            let _ = self.wake.read(); // only resets the event
-            loop {
-                match self.received.try_recv() {
-                    Ok(request) => self.begin(request),
-                    Err(TryRecvError::Empty) => break,
-                    Err(TryRecvError::Disconnected) => {
-                        until = until.or(Some(since_boot() + LOOK_AGAIN));
-                        self.upkeep.end();
-                        break;
-                    }
-                }
-            }
-            while let Some((job, ask, timeout_us)) = self.upkeep.next(now_us()) {
-                let call = self.clerk.submit(ask, Duration::from_micros(timeout_us));
-                self.calls.insert(call, PendingCall::Job(job));
-            }
-            if until.is_some_and(|until| self.calls.is_empty() && self.upkeep.has_ended() || until <= since_boot()) {
-                return;
-            }
-            let is_unwanted = self.upkeep.is_unwanted();
-            if is_unwanted && !self.was_unwanted {
-                // Without its thread, the claim ends by itself.
-                self.buffer.iter().for_each(|buffer| buffer.send(BufferEvent::Unwanted).unwrap_or_default());
-            }
-            self.was_unwanted = is_unwanted;
-            let due = self.upkeep.due_us().map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us())));
-            let Ok(finished) = self.clerk.turn(due.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)) else { return }; // waiting callers see that the thread has ended
-            for (call, outcome) in finished {
-                if let Some(pending) = self.calls.remove(&call) {
-                    self.finished(pending, outcome);
-                }
-            }
-        }
-    }
-
-    fn submit(&mut self, ask: Ask, pending: PendingCall) {
-        let timeout = self.clerk.options.timeout;
-        let call = self.clerk.submit(ask, timeout);
-        self.calls.insert(call, pending);
-    }
-
-    fn begin(&mut self, Request { call, answer }: Request) {
-        match call {
-            Call::Plain(Ask::Scan(range)) => self.submit(Ask::Scan(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
-            Call::Plain(ask) => self.submit(ask.clone(), PendingCall::Plain(ask, answer)),
-            Call::Write(transaction, keys) => {
-                // Without room for the check, the cluster ends the claim first.
-                let token = if has_room(&transaction, &self.prefix) { self.upkeep.writes(&keys) } else { None };
-                let Some(token) = token else {
-                    let ask = Ask::Transaction(transaction);
-                    return self.submit(ask.clone(), PendingCall::Plain(ask, answer));
-                };
-                let (mut checked, own_check) = (transaction.clone(), transaction.borrow().checks().len());
-                checked.check(&self.prefix, Condition::Locked(token));
-                let write = OwnWrite { token, keys, own_check, again: Some(transaction) };
-                self.submit(Ask::Transaction(checked), PendingCall::Write(write, answer));
-            }
-            Call::WriteUnder(token, ..) if self.upkeep.token() != Some(token) => {
-                drop(answer.send(Err(ClerkError::BufferLost { unknown: false })))
-            }
-            Call::WriteUnder(token, mut transaction, keys) => {
-                self.upkeep.writes(&keys);
-                let own_check = transaction.borrow().checks().len();
-                transaction.check(&self.prefix, Condition::Locked(token));
-                self.submit(Ask::Transaction(transaction), PendingCall::Write(OwnWrite { token, keys, own_check, again: None }, answer));
-            }
-            Call::Leave => self.upkeep.leave(now_us()),
-        }
-    }
-
-    fn finished(&mut self, pending: PendingCall, outcome: Result<Answer, ClerkError>) {
-        // A caller that does not wait any more needs no answer.
-        match (pending, outcome) {
-            (PendingCall::Job(job), outcome) => self.upkeep.finished(now_us(), job, &outcome),
-            (PendingCall::Scan(range, mut items, answer), Ok(Answer::Page(page))) => {
-                items.extend(page.items);
-                if let Some(cursor) = page.next {
-                    return self.submit(Ask::ScanNext { cursor }, PendingCall::Scan(range, items, answer));
-                }
-                if range == Range::prefix(&self.prefix[..]) {
-                    self.upkeep.has_read_all(page.position, items.clone());
-                }
-                drop(answer.send(Ok(Answer::Page(Page { items, ..page }))));
-            }
-            (PendingCall::Plain(Ask::Get { key }, answer), Ok(Answer::Value { value, position })) => {
-                self.upkeep.has_read(position, key, value.clone());
-                drop(answer.send(Ok(Answer::Value { value, position })));
-            }
-            (PendingCall::Plain(_, answer) | PendingCall::Scan(_, _, answer), outcome) => drop(answer.send(outcome)),
-            (PendingCall::Write(OwnWrite { token, keys, own_check, again }, answer), outcome) => {
-                let written = match &outcome {
-                    Ok(Answer::Written(written)) => match written.outcome {
-                        WriteOutcome::Committed => Ok(Some(written.position)),
-                        WriteOutcome::CheckFailed(check) if usize::from(check) == own_check => {
-                            self.upkeep.has_written(token, &keys, Err(())); // the claim has ended
-                            return match again {
-                                Some(transaction) => self.begin(Request { call: Call::Write(transaction, keys), answer }),
-                                None => drop(answer.send(outcome)),
-                            };
-                        }
-                        _ => Ok(None),
-                    },
-                    Err(ClerkError::Unknown { .. }) => Err(()),
-                    _ => Ok(None),
-                };
-                self.upkeep.has_written(token, &keys, written);
-                drop(answer.send(outcome));
-            }
-        }
-    }
-}
-
-/// Whether the transaction has room for a check of the claim of this prefix.
-fn has_room(transaction: &OwnedTransaction, prefix: &[u8]) -> bool {
-    let transaction = transaction.borrow();
-    transaction.checks().len() < limits::KEYS_MAX && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX
 }
