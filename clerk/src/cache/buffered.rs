@@ -31,24 +31,25 @@ const CHECK_LEN: usize = 64;
 #[derive(Debug)]
 pub struct Buffered {
     cached: Cached,
-    buffer: Arc<FairLock>,
+    /// A transaction that has panicked has changed nothing in it.
+    buffer: Arc<FairLock<Buffer>>,
     events: Sender<BufferEvent>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// A mutex that a busy thread cannot monopolise.
 #[derive(Debug, Default)]
-struct FairLock {
-    buffer: Mutex<Buffer>,
-    /// Held while waiting for the buffer. Otherwise a busy thread could lock it again at once, and starve the thread that flushes it.
+struct FairLock<T> {
+    value: Mutex<T>,
+    /// Held while waiting for the value. Otherwise a busy thread could lock it again at once, and starve the others.
     next: Mutex<()>,
 }
 
-impl FairLock {
-    fn take(&self) -> MutexGuard<'_, Buffer> {
-        // A transaction that has panicked has changed nothing in the buffer.
+impl<T> FairLock<T> {
+    /// Ignores poisoning: a holder that panics must leave the value consistent.
+    fn take(&self) -> MutexGuard<'_, T> {
         let _next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.value.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -150,7 +151,7 @@ impl Drop for Buffered {
 }
 
 /// A transaction that is written to the cluster at once, until it has ended.
-struct Direct<'a>(&'a FairLock);
+struct Direct<'a>(&'a FairLock<Buffer>);
 
 impl Drop for Direct<'_> {
     fn drop(&mut self) {
@@ -180,7 +181,7 @@ impl Buffer {
 }
 
 /// Writes the buffer when it is time, or when others want the keys.
-fn write_in_time(cached: &Cached, buffer: &FairLock, events: &Receiver<BufferEvent>) {
+fn write_in_time(cached: &Cached, buffer: &FairLock<Buffer>, events: &Receiver<BufferEvent>) {
     let mut last = None;
     while last != Some(BufferEvent::Closed) {
         last = match last {
