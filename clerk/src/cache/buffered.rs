@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use raft::Index;
 use wire::{KeyWrite, OwnedTransaction, Value, WriteOutcome, limits};
 
 use super::cached::{CacheOptions, Cached};
+use super::fair_lock::FairLock;
 use super::thread::{BufferEvent, Call, now_us};
 use crate::answer::Answer;
 use crate::clerk::{Clerk, Reading, local};
@@ -35,22 +36,6 @@ pub struct Buffered {
     buffer: Arc<FairLock<Buffer>>,
     events: Sender<BufferEvent>,
     thread: Option<JoinHandle<()>>,
-}
-
-/// A mutex that a busy thread cannot monopolise.
-#[derive(Debug, Default)]
-struct FairLock<T> {
-    value: Mutex<T>,
-    /// Held while waiting for the value. Otherwise a busy thread could lock it again at once, and starve the others.
-    next: Mutex<()>,
-}
-
-impl<T> FairLock<T> {
-    /// Ignores poisoning: a holder that panics must leave the value consistent.
-    fn take(&self) -> MutexGuard<'_, T> {
-        let _next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
-        self.value.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
