@@ -12,5 +12,7 @@ pub(crate) mod network; // hosts, their addresses, the links between them
 mod packet; // the parts of IP and TCP that a switch needs
 pub(crate) mod processes; // the processes on the hosts
 pub(crate) mod programs; // the programs that chaos runs, and where they are
+mod switch; // the thread that forwards packets
+mod transit; // packets in transit, and the faults of their links
 pub(crate) mod tun; // a network interface whose other end is a descriptor
 pub(crate) mod world; // namespaces
