@@ -2,54 +2,52 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, NodeId, Term};
 use wire::limits::{FRAME_BODY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Refused, RefusedReason, Reply, Request, SessionId, WriteOutcome};
 
 /// The time limit of all waits; only a failed node takes that long.
 const TIMEOUT: Duration = Duration::from_secs(30);
+const KVNODE: &str = env!("CARGO_BIN_EXE_kvnode");
 
-/// A node of its own cluster; killed when dropped.
+/// A node of its own cluster, and the address for clients that it has chosen.
 struct Node {
-    process: Child,
+    process: nodes::Node,
     address: String,
-    log: PathBuf,
+}
+
+fn n1(dir: &tempfile::TempDir) -> nodes::Node {
+    nodes::Node::new(KVNODE.as_ref(), dir.path(), "n1", "127.0.0.1:0".to_owned(), String::new())
 }
 
 impl Node {
     fn start(dir: &tempfile::TempDir) -> Node {
-        Node::start_by(dir, Command::new(env!("CARGO_BIN_EXE_kvnode")))
+        Node::start_by(dir, Command::new(KVNODE))
     }
 
     /// `command` ends in the program.
     fn start_by(dir: &tempfile::TempDir, mut command: Command) -> Node {
-        command.args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"]).arg(dir.path());
-        Node::dev(spawn(dir, command))
-    }
-
-    /// `kvnode dev`, when it serves.
-    fn dev((mut process, log_path): (Child, PathBuf)) -> Node {
-        let mut line = String::new();
-        BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address = line.strip_prefix("one node at ").and_then(|rest| rest.split(',').next()).unwrap_or_else(|| panic!("{line:?}"));
-        Node { process, address: address.to_owned(), log: log_path }
+        command.args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"]).arg(&n1(dir).data_dir);
+        Node::run(n1(dir), command)
     }
 
     /// Starts n1 of three; the others are down.
     fn start_first_of_three(dir: &tempfile::TempDir) -> Node {
-        let mut init = Command::new(env!("CARGO_BIN_EXE_kvnode"));
-        init.args(["init", "--name", "n1", "--cluster", "n1=127.0.0.1:1,n2=127.0.0.1:2,n3=127.0.0.1:3", "--data-dir"]).arg(dir.path());
-        assert!(init.stdout(Stdio::null()).status().unwrap().success());
-        let mut run = Command::new(env!("CARGO_BIN_EXE_kvnode"));
-        run.args(["run", "--listen-client", "127.0.0.1:0", "--listen-peer", "127.0.0.1:0", "--data-dir"]).arg(dir.path());
-        let (process, log) = spawn(dir, run);
-        let mut node = Node { process, address: String::new(), log };
+        let process = n1(dir);
+        assert!(process.init_command("n1=127.0.0.1:1,n2=127.0.0.1:2,n3=127.0.0.1:3").output().unwrap().status.success());
+        let mut command = process.run_command();
+        command.args(["--listen-peer", "127.0.0.1:0"]);
+        Node::run(process, command)
+    }
+
+    fn run(mut process: nodes::Node, command: Command) -> Node {
+        std::fs::write(&process.log_file, "").unwrap(); // an earlier process had other addresses
+        process.start(command, nodes::spawn).unwrap();
+        let mut node = Node { process, address: String::new() };
         node.address = node.said_address("clients at ");
         node
     }
@@ -57,42 +55,32 @@ impl Node {
     /// The address after these words in its log.
     fn said_address(&self, words: &str) -> String {
         self.wait_for_line(words);
-        let log = std::fs::read_to_string(&self.log).unwrap();
-        log.split(words).nth(1).and_then(|rest| rest.split(',').next()).unwrap().to_owned()
+        address_after(&std::fs::read_to_string(&self.process.log_file).unwrap(), words).unwrap()
     }
 
-    fn stop(mut self) -> Option<i32> {
-        kill(Pid::from_raw(i32::try_from(self.process.id()).unwrap()), Signal::SIGTERM).unwrap();
-        self.process.wait().unwrap().code()
+    /// Sends the signal, and returns the exit code.
+    fn stop(mut self, signal: Signal) -> Option<i32> {
+        self.process.signal(signal).unwrap();
+        self.process.wait_until(Instant::now() + TIMEOUT).unwrap()?.code()
     }
 
     fn wait_for_line(&self, part: &str) {
         let start = Instant::now();
-        while !std::fs::read_to_string(&self.log).unwrap().contains(part) {
+        while !std::fs::read_to_string(&self.process.log_file).unwrap().contains(part) {
             assert!(start.elapsed() < TIMEOUT, "{part:?} was not logged");
             std::thread::yield_now();
         }
     }
 
     fn resident_kib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id())).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.pid().unwrap())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
         line.trim().trim_end_matches(" kB").parse().unwrap()
     }
 }
 
-fn spawn(dir: &tempfile::TempDir, mut command: Command) -> (Child, PathBuf) {
-    let log = dir.path().with_extension("log");
-    let file = std::fs::File::create(&log).unwrap();
-    (command.stdout(Stdio::piped()).stderr(file).spawn().unwrap(), log)
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        let _ = std::fs::remove_file(&self.log);
-    }
+fn address_after(log: &str, words: &str) -> Option<String> {
+    Some(log.split(words).nth(1)?.split(',').next()?.to_owned())
 }
 
 /// A client after its handshake.
@@ -209,14 +197,13 @@ fn acknowledged_writes_survive_a_stop_and_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(&dir);
     expect_done(Client::connect(&node).put(b"k", b"one"));
-    assert_eq!(node.stop(), Some(0));
+    assert_eq!(node.stop(Signal::SIGTERM), Some(0));
 
     let mut node = Node::start(&dir);
     let mut client = Client::connect(&node);
     expect_done(client.put(b"other", b""));
     assert_eq!(client.get(b"k").as_deref(), Some(&b"one"[..]));
     node.process.kill().unwrap();
-    node.process.wait().unwrap();
 
     let node = Node::start(&dir);
     let mut client = Client::connect(&node);
@@ -228,7 +215,6 @@ fn acknowledged_writes_survive_a_stop_and_a_kill() {
 fn a_started_service_ignores_sighup_and_unknown_signals() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_first_of_three(&dir);
-    let pid = Pid::from_raw(i32::try_from(node.process.id()).unwrap());
     for (signal, said) in [
         (Signal::SIGHUP, "SIGHUP: nothing to reload"),
         (Signal::SIGUSR1, "SIGUSR1 from process"),
@@ -236,18 +222,16 @@ fn a_started_service_ignores_sighup_and_unknown_signals() {
         (Signal::SIGALRM, "SIGALRM from process"),
         (Signal::SIGHUP, "SIGHUP: nothing to reload"),
     ] {
-        kill(pid, signal).unwrap();
+        node.process.signal(signal).unwrap();
         node.wait_for_line(said);
     }
-    assert_eq!(node.stop(), Some(0));
+    assert_eq!(node.stop(Signal::SIGTERM), Some(0));
 }
 
 #[test]
 fn kvnode_dev_ends_on_sighup() {
     let dir = tempfile::tempdir().unwrap();
-    let mut node = Node::start(&dir);
-    kill(Pid::from_raw(i32::try_from(node.process.id()).unwrap()), Signal::SIGHUP).unwrap();
-    assert_eq!(node.process.wait().unwrap().code(), Some(0));
+    assert_eq!(Node::start(&dir).stop(Signal::SIGHUP), Some(0));
 }
 
 #[test]
@@ -379,7 +363,7 @@ fn a_node_without_free_descriptors_still_serves() {
     drop(crowd);
     let mut later = Client::connect_with_retries(&node);
     assert_eq!(later.get(b"k").as_deref(), Some(&b"v"[..]));
-    let log = std::fs::read_to_string(&node.log).unwrap();
+    let log = std::fs::read_to_string(&node.process.log_file).unwrap();
     assert_eq!(log.matches("no file descriptor is left").count(), 1, "{log}");
 }
 
@@ -387,9 +371,9 @@ fn a_node_without_free_descriptors_still_serves() {
 fn the_limit_of_open_files_is_raised_to_what_the_system_allows() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");
-    command.args(["-c", "ulimit -Sn 100 && ulimit -Hn 200 && exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_kvnode")]);
+    command.args(["-c", "ulimit -Sn 100 && ulimit -Hn 200 && exec \"$0\" \"$@\"", KVNODE]);
     let node = Node::start_by(&dir, command);
-    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process.id())).unwrap();
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process.pid().unwrap())).unwrap();
     let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
     assert_eq!(line.split_whitespace().skip(3).take(2).collect::<Vec<_>>(), ["200", "200"], "{line}");
 }
@@ -398,15 +382,23 @@ fn the_limit_of_open_files_is_raised_to_what_the_system_allows() {
 fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
     let dir = tempfile::tempdir().unwrap();
     let (mut reader, writer) = std::io::pipe().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kvnode"));
-    command.args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"]).arg(dir.path()).stdout(Stdio::piped()).stderr(writer);
-    let node = Node::dev((command.spawn().unwrap(), dir.path().with_extension("log")));
+    let mut command = Command::new(KVNODE);
+    command.args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"]).arg(dir.path().join("n1"));
+    let mut process = n1(&dir);
+    let (stdout, stdout_writer) = std::io::pipe().unwrap();
+    let spawn = |mut command: Command| {
+        command.stdout(stdout_writer).stderr(writer);
+        nodes::spawn(command)
+    };
+    process.start(command, spawn).unwrap();
+    let address = address_after(&BufReader::new(stdout).lines().next().unwrap().unwrap(), "one node at ").unwrap();
+    let node = Node { process, address };
     let mut client = Client::connect(&node);
     expect_done(client.put(b"k", b"v"));
     // Each of these signals is a line of 100 bytes: more than the pipe and the buffer of the node have room for.
     let mut log_much = || {
         for _ in 0..6000 {
-            kill(Pid::from_raw(i32::try_from(node.process.id()).unwrap()), Signal::SIGUSR1).unwrap();
+            node.process.signal(Signal::SIGUSR1).unwrap();
             assert_eq!(client.get(b"k").as_deref(), Some(&b"v"[..]));
         }
     };
@@ -419,7 +411,7 @@ fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
         log.extend_from_slice(&part[..count]);
     }
     log_much();
-    assert_eq!(node.stop(), Some(0));
+    assert_eq!(node.stop(Signal::SIGTERM), Some(0));
 }
 
 #[test]
@@ -428,16 +420,16 @@ fn the_journal_learns_how_important_a_line_is() {
     let mut command = Command::new("sh");
     // As systemd sets it: device and inode of stderr.
     let script = "export JOURNAL_STREAM=$(stat -Lc %d:%i /proc/self/fd/2); exec \"$0\" \"$@\"";
-    command.args(["-c", script, env!("CARGO_BIN_EXE_kvnode")]);
+    command.args(["-c", script, KVNODE]);
     let node = Node::start_by(&dir, command);
     node.wait_for_line("<6>n1 leader t1: elected\n");
-    kill(Pid::from_raw(i32::try_from(node.process.id()).unwrap()), Signal::SIGUSR1).unwrap();
+    node.process.signal(Signal::SIGUSR1).unwrap();
     node.wait_for_line("<4>n1 leader t1: SIGUSR1 from process");
 }
 
 fn with_descriptors(count: usize) -> Command {
     let mut command = Command::new("sh");
     let script = format!("ulimit -n {count}; exec \"$0\" \"$@\"");
-    command.args(["-c", &script, env!("CARGO_BIN_EXE_kvnode")]);
+    command.args(["-c", &script, KVNODE]);
     command
 }
