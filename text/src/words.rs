@@ -1,4 +1,7 @@
 //! Splits a line into words and joins words to a line, both like in `sh`, but without variables, globs and the like.
+//!
+//! The crate `shlex` would not replace this. Completion needs the offset of the last word in a line with an open quote, so the scanner must stay. Also, `shlex`
+//! drops the rest of a line after a word that begins with `#`, which is a valid key or value, and it cannot quote control characters as `$'...'`.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;

@@ -24,6 +24,7 @@ fn line(command: &Command) -> String {
     words.join(" ")
 }
 
+/// Not `text::words::quote`: that crate needs a procedural macro, which would have to be built before any job can start.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:@%+".contains(c);
     if !word.is_empty() && word.chars().all(plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
