@@ -7,7 +7,7 @@ use tests::{Cluster, Ran, host, place, programs};
 const SCRIPT: &str = r#"
     ip link set lo up
     "$0" dev --data-dir "$2/data" --listen-client '[fe80::1%lo]:7117' 2> "$2/log" &
-    until grep -q 'no address of this machine' "$2/log"; do sleep 0.02; done
+    until grep -q 'not an address of this machine' "$2/log"; do sleep 0.02; done
     ip address add fe80::1/64 dev lo
     "$1" --endpoints '[fe80::1%lo]' wait
     "$1" --endpoints '[fe80::1%lo]:7117' put city Turin
