@@ -19,7 +19,10 @@ pub struct Client(Clerk);
 impl Client {
     /// With these endpoints, separated by commas, and this timeout for every call.
     pub fn new(endpoints: &str, timeout: Duration) -> Client {
-        let options = Options { timeout, ..Options::default() };
+        Client::with_options(endpoints, Options { timeout, ..Options::default() })
+    }
+
+    pub fn with_options(endpoints: &str, options: Options) -> Client {
         Client(Clerk::new(endpoints.split(','), options).expect("a clerk"))
     }
 

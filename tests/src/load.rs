@@ -6,7 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use clerk::Options;
+
 use crate::client::{Client, Failed};
+
+/// The pause between two appends of a client in a quick run. Without it a load takes a whole core, also while its test only waits.
+const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The result of one append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,7 +47,11 @@ impl Account {
     /// Reads the key of every client of a `Load` through these endpoints, and checks it.
     #[track_caller]
     pub fn check_all(&self, endpoints: &str) {
-        let mut reader = Client::new(endpoints, crate::wait::WAIT_MAX);
+        self.check_all_with(Client::new(endpoints, crate::wait::WAIT_MAX));
+    }
+
+    #[track_caller]
+    fn check_all_with(&self, mut reader: Client) {
         for client in self.told.keys() {
             self.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key is there"));
         }
@@ -86,18 +95,23 @@ pub struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicUsize>,
     clients: Vec<JoinHandle<(Vec<Told>, Duration)>>,
+    options: Options,
 }
 
 impl Load {
-    /// Starts so many clients.
     pub fn start(endpoints: &str, clients: usize) -> Load {
+        Load::start_with(endpoints, clients, None)
+    }
+
+    pub fn start_with(endpoints: &str, clients: usize, tls: Option<clerk::clerk::Tls>) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let done = Arc::new(AtomicUsize::new(0));
+        let options = Options { timeout: Duration::from_secs(20), tls, ..Options::default() };
         let clients = (0..clients).map(|client| {
-            let (stop, done, endpoints) = (stop.clone(), done.clone(), endpoints.to_owned());
-            std::thread::spawn(move || append_until(&stop, &done, client, &endpoints))
+            let (stop, done, clerk) = (stop.clone(), done.clone(), Client::with_options(endpoints, options.clone()));
+            std::thread::spawn(move || append_until(&stop, &done, client, clerk))
         });
-        Load { clients: clients.collect(), stop, done }
+        Load { clients: clients.collect(), stop, done, options }
     }
 
     /// The key that a client appends to.
@@ -116,6 +130,17 @@ impl Load {
         crate::wait_until(&format!("{more} more appends are acknowledged"), crate::wait::WAIT_MAX, || self.done() >= goal);
     }
 
+    /// Stops the clients. Panics unless the cluster still serves, no client has seen an error, and every append is in its key once.
+    #[track_caller]
+    pub fn finish_without_errors(self, endpoints: &str) {
+        self.wait_progress(2 * self.clients.len());
+        let reader = Client::with_options(endpoints, self.options.clone());
+        let account = self.stop();
+        assert_eq!([Told::NotDone, Told::Unknown].map(|told| account.count(told)), [0, 0], "appends not done, and of unknown outcome");
+        account.check_all_with(reader);
+        crate::host::report(format!("the longest append took {} ms", account.longest.as_millis()));
+    }
+
     /// Stops the clients after their pending appends.
     pub fn stop(self) -> Account {
         self.stop.store(true, Ordering::Relaxed);
@@ -129,8 +154,7 @@ impl Load {
     }
 }
 
-fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, endpoints: &str) -> (Vec<Told>, Duration) {
-    let mut clerk = Client::new(endpoints, Duration::from_secs(20));
+fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk: Client) -> (Vec<Told>, Duration) {
     let (mut told, mut longest) = (Vec::new(), Duration::ZERO);
     while !stop.load(Ordering::Relaxed) {
         let start = Instant::now();
@@ -143,6 +167,9 @@ fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, endpoints:
             Err(Failed::Unknown(_)) => Told::Unknown,
         });
         longest = longest.max(start.elapsed());
+        if effort::is_quick() {
+            crate::wait::let_pass(QUICK_PAUSE);
+        }
     }
     (told, longest)
 }

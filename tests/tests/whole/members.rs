@@ -1,11 +1,12 @@
 //! Members are added, replaced and removed while clients write. The printed commands are run as they are.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use nodes::{Node, spawn};
 use serde_json::Value;
+use tests::load::Load;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, Ran, place, process, programs};
+use tests::{Cluster, Ran, place, programs};
 
 /// Runs `kvcli member` with these arguments and a new member of this name, and then the two commands that it prints. Returns the number of the node.
 pub(crate) fn join(cluster: &mut Cluster, args: &[&str], name: &str) -> usize {
@@ -38,36 +39,11 @@ pub(crate) fn wait_for_voters(cluster: &Cluster, names: &[&str]) {
     });
 }
 
-/// Clients that write until `finish`. They must not see an error.
-pub(crate) struct Load(Child);
-
-impl Load {
-    pub(crate) fn start(cluster: &Cluster, seconds: &str) -> Load {
-        Load::start_with(cluster, seconds, &[])
-    }
-
-    /// The same with options of `kvcli`.
-    pub(crate) fn start_with(cluster: &Cluster, seconds: &str, options: &[String]) -> Load {
-        let kvcli = |args: &[&str]| {
-            let mut command = cluster.kvcli_command(&cluster.endpoints(), options);
-            command.args(args);
-            command
-        };
-        let clients = effort::share(16).to_string();
-        let mut bench =
-            kvcli(&["bench", "--clients", &clients, "--keys", "50", "--seconds", seconds, "--warmup", "0", "--failover", "--json"]);
-        bench.stdout(Stdio::piped());
-        let load = Load(process::spawn(bench).expect("kvcli runs"));
-        wait_until("the bench writes", WAIT_MAX, || Ran::run(kvcli(&["get", "bench/0000000049"]), b"").code == 0);
-        load
-    }
-
-    pub(crate) fn finish(self) {
-        let output = self.0.wait_with_output().expect("kvcli ends");
-        let figures: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        assert_eq!((output.status.code(), &figures["errors"]), (Some(0), &Value::from(0)), "{figures}");
-        tests::host::report(format!("longest time without a write: {} ms", figures["longest_gap_ms"]));
-    }
+/// Clients that write until `finish_without_errors`.
+pub(crate) fn start_load(cluster: &Cluster, tls: Option<tls::Client>) -> Load {
+    let load = Load::start_with(&cluster.endpoints(), effort::share(16), tls);
+    load.wait_progress(20);
+    load
 }
 
 #[test]
@@ -123,7 +99,7 @@ fn a_member_on_a_copy_that_was_made_while_it_ran_is_refused_and_status_says_what
 #[test]
 fn a_cluster_moves_to_other_machines_while_clients_write() {
     let mut cluster = Cluster::start(3);
-    let load = Load::start(&cluster, "16");
+    let load = start_load(&cluster, None);
     join(&mut cluster, &["add"], "n4");
     join(&mut cluster, &["add"], "n5");
     wait_for_voters(&cluster, &["n1", "n2", "n3", "n4", "n5"]);
@@ -145,7 +121,7 @@ fn a_cluster_moves_to_other_machines_while_clients_write() {
         join(&mut cluster, &["replace", "--force", old], new);
         wait_for_voters(&cluster, &all);
     }
-    load.finish();
+    load.finish_without_errors(&cluster.endpoints());
     cluster.kvcli(["wait"]).expect_code(0);
     tests::host::report(format!("all members are others now, and the term is {}", cluster.status().term()));
 }
@@ -153,13 +129,13 @@ fn a_cluster_moves_to_other_machines_while_clients_write() {
 #[test]
 fn a_rolling_restart_causes_no_client_errors() {
     let mut cluster = Cluster::start(3);
-    let load = Load::start(&cluster, "6");
+    let load = start_load(&cluster, None);
     for number in 0..3 {
         assert!(cluster.terminate(number).success());
         cluster.start_node(number);
         cluster.wait_healthy();
     }
-    load.finish();
+    load.finish_without_errors(&cluster.endpoints());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, host, programs};
 
-use crate::members::Load;
+use crate::members::start_load;
 
 /// A cluster and the directory of its certificates.
 pub(crate) struct Secure {
@@ -95,6 +95,11 @@ impl Secure {
     }
 }
 
+/// The settings of a client, from a file that has everything.
+fn client(file: &Path) -> tls::Client {
+    tls::Client::load(file, Some((file, file))).expect("a certificate")
+}
+
 #[test]
 fn a_cluster_with_tls_serves_only_those_with_a_certificate() {
     let mut secure = Secure::prepare(3);
@@ -170,14 +175,15 @@ fn a_running_cluster_is_moved_to_tls_node_by_node_while_clients_write() {
     secure.cluster.start_all();
     secure.cluster.wait_healthy();
 
-    let load = Load::start(&secure.cluster, "10");
+    let load = start_load(&secure.cluster, None);
     secure.restart_each_with(&["--insecure"], &[]);
-    load.finish();
+    load.finish_without_errors(&secure.cluster.endpoints());
     let alice = [secure.all_in_one("client-alice")];
-    let load = Load::start_with(&secure.cluster, "10", &alice);
+    secure.kvcli(&["delete", "--prefix", "load-"]).expect_code(0);
+    let load = start_load(&secure.cluster, Some(client(&secure.certs.join("client-alice.pem"))));
     secure.restart_each_with(&[], &alice);
-    load.finish();
-    secure.cluster.kvcli(["get", "bench/0000000049"]).expect_code(5).expect_says(&["this address expects TLS"]);
+    load.finish_without_errors(&secure.cluster.endpoints());
+    secure.cluster.kvcli(["get", "k"]).expect_code(5).expect_says(&["this address expects TLS"]);
 }
 
 #[test]
@@ -199,10 +205,10 @@ fn the_ca_is_exchanged_while_clients_write() {
     secure.renew_all(&old_dir, &(old.clone() + &new), &old_dir, 1);
     let of_both = old_dir.join("client-of-both.pem");
     std::fs::copy(old_dir.join("client-alice.pem"), &of_both).expect("a file");
+    let load = start_load(&secure.cluster, Some(client(&of_both)));
     let of_both = format!("--tls={}", of_both.display());
-    let load = Load::start_with(&secure.cluster, "8", std::slice::from_ref(&of_both));
     secure.renew_all(&new_dir, &(new.clone() + &old), &old_dir, 2);
-    load.finish();
+    load.finish_without_errors(&secure.cluster.endpoints());
     secure.renew_all(&new_dir, &new, &old_dir, 3);
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
     secure.cluster.kvcli([&of_both, "get", "k"]).expect_code(5).expect_says(&["is not from a CA that it knows"]);

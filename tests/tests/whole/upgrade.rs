@@ -6,7 +6,7 @@ use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, programs};
 use wire::{CallId, Op, RejectedReason, Reply, Request, SessionId, WriteOutcome};
 
-use crate::members::Load;
+use crate::members::start_load;
 
 /// Restarts nodes with this program, one after the other.
 fn restart_with(cluster: &mut Cluster, numbers: impl IntoIterator<Item = usize>, kvnode: &std::path::Path) {
@@ -46,7 +46,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 2);
     cluster.kvcli(["cluster", "pin-level", "9"]).expect_code(1).expect_says(&["there is no level 9 yet"]);
     cluster.kvcli(["cluster", "pin-level", "2"]).expect_code(0);
-    let load = Load::start(&cluster, "12");
+    let load = start_load(&cluster, None);
     restart_with(&mut cluster, 0..3, &new);
     assert_eq!(levels(&cluster), (2.into(), 3.into()));
     assert_eq!(touch(&cluster, 1), Reply::Rejected { reason: RejectedReason::Level });
@@ -55,7 +55,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     restart_with(&mut cluster, 0..2, &new);
     cluster.kvcli(["cluster", "pin-level", "none"]).expect_code(0);
     wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == 3);
-    load.finish();
+    load.finish_without_errors(&cluster.endpoints());
 
     assert!(matches!(touch(&cluster, 2), Reply::Written(written) if written.outcome == WriteOutcome::Done && written.version == 2));
     cluster.wait_equal();
