@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(number(&whole, "without a crash"), 2);
         let (mut old, mut new, mut unfinished) = (0, 0, 0);
         for step in 0..whole.steps() - before {
-            for seed in 0..40 {
+            for seed in effort::sample(0..40) {
                 let (mut disk, what) = (old_disk(), format!("step {step}, seed {seed}"));
                 disk.stop_after(step);
                 if replace_all(&mut disk).is_ok() {
@@ -291,7 +291,7 @@ mod tests {
                 assert_eq!(disk.files(), whole.files(), "{what}");
             }
         }
-        assert!(100 < old && 100 < new && 100 < unfinished, "{old} old, {new} new, {unfinished} unfinished");
+        assert!(effort::share(100) < old.min(new).min(unfinished), "{old} old, {new} new, {unfinished} unfinished");
     }
 
     #[test]

@@ -227,6 +227,7 @@ fn explore(model: Model) {
     let [in_tests, deep] = model.depths;
     let asked = std::env::var("KVRAFT_EXPLORE").ok();
     let depth = match asked.as_deref() {
+        None if effort::is_quick() => in_tests - 2,
         None => in_tests,
         Some("deep") => deep,
         Some(depth) => depth.parse().expect("KVRAFT_EXPLORE is `deep` or a depth"),
