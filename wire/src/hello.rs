@@ -1,6 +1,6 @@
 //! The greeting: the first frame on every connection, in both directions. It identifies each side, and refuses wrong ones.
 
-use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, NodeId, Start, Term};
+use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, Message, NodeId, Start, Term};
 
 use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Reason, Version, decode_start};
 use crate::frame::{Frame, encode_frame};
@@ -50,7 +50,24 @@ encoded! {
         /// Snapshots.
         Snapshot = 3,
     }
+}
 
+impl Purpose {
+    /// All three.
+    pub const ALL: [Purpose; 3] = [Purpose::Control, Purpose::Entries, Purpose::Snapshot];
+
+    /// Its place in `ALL`.
+    pub fn number(self) -> usize {
+        self as usize
+    }
+
+    /// The connection that carries a Raft message.
+    pub fn of_message(message: &Message) -> Purpose {
+        if matches!(message, Message::Append { .. }) { Purpose::Entries } else { Purpose::Control }
+    }
+}
+
+encoded! {
     /// The identity of a node, in `Hello` and in the answer to it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct PeerHello {

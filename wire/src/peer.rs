@@ -7,6 +7,7 @@ use raft::{
 
 use crate::codec::{Address, DecodeError, Field, Reader, Rest, Variants};
 use crate::frame::{Frame, encode_frame, encode_kind_and_body};
+use crate::hello::Purpose;
 use crate::kind::Kind;
 use crate::limits::SNAPSHOT_CHUNK_LEN_MAX;
 
@@ -121,6 +122,15 @@ impl Field<'_, Vec<EntryMeta>> for EntriesBehind {
 }
 
 impl PeerFrame<'_> {
+    /// The connection that carries it. Pings and their replies travel on all three.
+    pub fn purpose(&self) -> Purpose {
+        match self {
+            PeerFrame::Raft { message, .. } => Purpose::of_message(message),
+            PeerFrame::SnapshotChunk { .. } => Purpose::Snapshot,
+            _ => Purpose::Control,
+        }
+    }
+
     /// The highest term in the frame; `Term(0)` if there is none.
     pub fn highest_term(&self) -> Term {
         match self {

@@ -35,7 +35,6 @@ pub use self::requests::RequestId;
 use crate::disk::Process;
 use crate::event::{Death, Event};
 use crate::failure::{self, Broken};
-use crate::network::Way;
 use crate::network_plan::NetworkPlan;
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;
@@ -230,7 +229,7 @@ impl Cluster {
             }
         }
         self.world.network.cut_exactly(&links);
-        self.world.mended();
+        self.world.cuts_healed();
         self.world.clerks.unreachable = (0..self.size()).filter(|node| !self.connected[*node]).collect();
     }
 
@@ -241,7 +240,7 @@ impl Cluster {
 
     /// Whether `from` has a connection to `to`, as far as it knows.
     pub fn has_connection(&mut self, from: usize, to: usize) -> bool {
-        self.world.network.connection(from, to, Way::Control).up.is_some()
+        self.world.network.connection(from, to, wire::Purpose::Control).up.is_some()
     }
 
     /// The messages between nodes since the beginning.

@@ -3,14 +3,14 @@
 
 use kvnode::link::{Disconnect, Link, LinkAction, PeerEvent};
 use raft::{Incarnation, NodeId};
-use wire::RefusedReason;
 use wire::hello::PeerHello;
+use wire::{Purpose, RefusedReason};
 
 use crate::disk::Process;
 use crate::effects::Effect;
 use crate::event::{Death, Event};
 use crate::failure::must;
-use crate::network::{Dial, Way};
+use crate::network::Dial;
 use crate::trace::tell;
 use crate::world::World;
 
@@ -23,8 +23,8 @@ impl World {
     pub(crate) fn start_links(&mut self, node: usize) {
         let now = self.hosts[node].clock.instant(self.now_us);
         for peer in self.peers_of(node) {
-            for way in Way::ALL {
-                let connection = self.network.connection(node, peer, way);
+            for purpose in Purpose::ALL {
+                let connection = self.network.connection(node, peer, purpose);
                 connection.close();
                 connection.link = Link::new(self.plan.ticks.pace(), now);
             }
@@ -39,17 +39,17 @@ impl World {
         }
         let now = self.hosts[node].clock.instant(self.now_us);
         for peer in self.peers_of(node) {
-            for way in Way::ALL {
-                if self.network.connection(node, peer, way).pong_at_us.is_some_and(|at_us| at_us <= self.now_us) {
-                    self.receive_pong(node, peer, way);
+            for purpose in Purpose::ALL {
+                if self.network.connection(node, peer, purpose).pong_at_us.is_some_and(|at_us| at_us <= self.now_us) {
+                    self.receive_pong(node, peer, purpose);
                 }
                 while self.hosts[node].process.is_some()
-                    && let Some(want) = self.network.poll(node, peer, way, now)
+                    && let Some(want) = self.network.poll(node, peer, purpose, now)
                 {
                     match want {
-                        LinkAction::Dial => self.dial_peer(node, peer, way),
-                        LinkAction::Ping => self.network.ping(self.now_us, node, peer, way),
-                        LinkAction::Close(end) => self.closed(node, peer, way, end, None),
+                        LinkAction::Dial => self.dial_peer(node, peer, purpose),
+                        LinkAction::Ping => self.network.ping(self.now_us, node, peer, purpose),
+                        LinkAction::Close(end) => self.closed(node, peer, purpose, end, None),
                     }
                 }
             }
@@ -63,26 +63,26 @@ impl World {
     }
 
     /// Called when the reply to a ping is due. A machine on which that process no longer runs resets the connection.
-    fn receive_pong(&mut self, node: usize, peer: usize, way: Way) {
-        let Some(to_incarnation) = self.network.connection(node, peer, way).up.filter(|_| !self.is_silent(node, peer)) else { return };
-        let connection = self.network.connection(node, peer, way);
+    fn receive_pong(&mut self, node: usize, peer: usize, purpose: Purpose) {
+        let Some(to_incarnation) = self.network.connection(node, peer, purpose).up.filter(|_| !self.is_silent(node, peer)) else { return };
+        let connection = self.network.connection(node, peer, purpose);
         connection.pong_at_us = None;
         let host = &self.hosts[peer];
         if host.incarnation == to_incarnation && host.process.is_some() {
             connection.link.ponged(self.hosts[node].clock.instant(self.now_us));
         } else {
-            self.link_ended(node, peer, way, Disconnect::ByPeer);
+            self.link_ended(node, peer, purpose, Disconnect::ByPeer);
         }
     }
 
     // Dials.
 
-    fn dial_peer(&mut self, from: usize, to: usize, way: Way) {
+    fn dial_peer(&mut self, from: usize, to: usize, purpose: Purpose) {
         let address = self.expected_address(from, to).unwrap_or(self.hosts[to].address);
         let machine = self.addresses.machine(address);
         if self.network.is_open_both_ways(from, machine) && !self.hosts[machine].has_no_power {
-            let number = self.network.connection(from, to, way).number;
-            let dial = Dial { from, incarnation: self.hosts[from].incarnation, to, address, way, number };
+            let number = self.network.connection(from, to, purpose).number;
+            let dial = Dial { from, incarnation: self.hosts[from].incarnation, to, address, purpose, number };
             self.after_round_trip(from, machine, Event::Dialled(dial));
         }
     }
@@ -93,33 +93,33 @@ impl World {
     }
 
     /// Whether a connection attempt is still current, and `machine` can answer.
-    fn is_under_way(&mut self, machine: usize, Dial { from, incarnation, to, way, number, .. }: Dial) -> bool {
+    fn is_under_way(&mut self, machine: usize, Dial { from, incarnation, to, purpose, number, .. }: Dial) -> bool {
         let host = &self.hosts[from];
         let is_current =
-            host.incarnation == incarnation && host.process.is_some() && self.network.connection(from, to, way).number == number;
+            host.incarnation == incarnation && host.process.is_some() && self.network.connection(from, to, purpose).number == number;
         is_current && self.network.is_open_both_ways(from, machine) && !self.hosts[machine].has_no_power
     }
 
     /// The reply to a connection attempt arrives. The kernel accepts connections also for a paused process.
     pub(crate) fn dialled(&mut self, dial: Dial) {
-        let Dial { from, to, address, way, .. } = dial;
+        let Dial { from, to, address, purpose, .. } = dial;
         let machine = self.addresses.machine(address);
         let Some(_) = self.unless_paused(from, Event::Dialled(dial)).filter(|_| self.is_under_way(machine, dial)) else { return };
         let host = &self.hosts[machine];
         if host.process.is_none() || host.address != address {
             self.report.effects[Effect::NotListening] += 1;
-            self.link_ended(from, to, way, Disconnect::ConnectionRefused);
+            self.link_ended(from, to, purpose, Disconnect::ConnectionRefused);
             return self.serve_links(from);
         }
         let to_incarnation = host.incarnation;
         let now = self.hosts[from].clock.instant(self.now_us);
-        self.network.connection(from, to, way).link.connected(now);
+        self.network.connection(from, to, purpose).link.connected(now);
         self.after_round_trip(from, machine, Event::Greets { dial, to_incarnation });
     }
 
     /// The hellos are exchanged.
     pub(crate) fn greets(&mut self, dial: Dial, to_incarnation: u64) {
-        let Dial { from, to, address, way, .. } = dial;
+        let Dial { from, to, address, purpose, .. } = dial;
         let machine = self.addresses.machine(address);
         for node in [from, machine] {
             let Some(_) = self.unless_paused(node, Event::Greets { dial, to_incarnation }) else { return };
@@ -129,15 +129,15 @@ impl World {
         }
         if self.hosts[machine].refuses_until_us > self.now_us {
             self.report.effects[Effect::RefusedConnection] += 1;
-            return self.link_ended(from, to, way, Disconnect::Refused);
+            return self.link_ended(from, to, purpose, Disconnect::Refused);
         }
         let to_id = self.hosts[to].identity.node;
         let knows_peer = |node: &Process| node.peers().iter().any(|(id, ..)| *id == to_id);
         if !self.hosts[from].process.as_ref().is_some_and(knows_peer) {
-            return self.link_ended(from, to, way, Disconnect::Refused); // another member has this address
+            return self.link_ended(from, to, purpose, Disconnect::Refused); // another member has this address
         }
         if self.hosts[machine].process.is_none() || self.hosts[machine].incarnation != to_incarnation {
-            return self.link_ended(from, to, way, Disconnect::ByPeer);
+            return self.link_ended(from, to, purpose, Disconnect::ByPeer);
         }
         let is_accepted = self.exchange_hellos(from, machine, Some(to_id));
         if machine != to {
@@ -146,17 +146,17 @@ impl World {
             self.report.effects[Effect::WrongMachine] += 1;
         }
         if !is_accepted {
-            return self.link_ended(from, to, way, Disconnect::Refused);
+            return self.link_ended(from, to, purpose, Disconnect::Refused);
         }
-        tell!(self, "n{} is connected to n{}: {way:?}", from + 1, to + 1);
+        tell!(self, "n{} is connected to n{}: {purpose:?}", from + 1, to + 1);
         let now = self.hosts[from].clock.instant(self.now_us);
-        let connection = self.network.connection(from, to, way);
+        let connection = self.network.connection(from, to, purpose);
         connection.open(to_incarnation);
         let news = connection.link.greeted(Incarnation(to_incarnation), now);
         self.report_peer_event(from, to, news);
         // The peer has just dialled, so it is up: this node need not wait before it dials back.
         let now = self.hosts[to].clock.instant(self.now_us);
-        Way::ALL.into_iter().for_each(|way| self.network.connection(to, from, way).link.dial_now(now));
+        Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(to, from, purpose).link.dial_now(now));
         self.serve_links(to);
     }
 
@@ -199,23 +199,23 @@ impl World {
     // Ends.
 
     /// A connection has ended, or could not be opened.
-    fn link_ended(&mut self, node: usize, peer: usize, way: Way, end: Disconnect) {
+    fn link_ended(&mut self, node: usize, peer: usize, purpose: Purpose, end: Disconnect) {
         let (now, jitter) = (self.hosts[node].clock.instant(self.now_us), self.network.jitter());
-        let news = self.network.connection(node, peer, way).link.ended(end, now, jitter);
-        self.closed(node, peer, way, end, news);
+        let news = self.network.connection(node, peer, purpose).link.ended(end, now, jitter);
+        self.closed(node, peer, purpose, end, news);
     }
 
     /// Closes a connection whose `Link` already knows about the end.
-    fn closed(&mut self, node: usize, peer: usize, way: Way, end: Disconnect, news: Option<PeerEvent>) {
-        let was_up = self.network.connection(node, peer, way).close();
+    fn closed(&mut self, node: usize, peer: usize, purpose: Purpose, end: Disconnect, news: Option<PeerEvent>) {
+        let was_up = self.network.connection(node, peer, purpose).close();
         self.report.effects[Effect::SilentPeer] += u64::from(was_up && end == Disconnect::Silent);
-        if way == Way::Entries {
+        if purpose == Purpose::Entries {
             self.report.breaks += u64::from(was_up);
             let peer = self.hosts[peer].identity.node;
             self.hand_in(node, |node| node.peer_unreachable(peer));
         }
         if was_up {
-            tell!(self, "n{} is no longer connected to n{}: {way:?}, {end:?}", node + 1, peer + 1);
+            tell!(self, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
         }
         self.report_peer_event(node, peer, news);
     }
@@ -231,9 +231,9 @@ impl World {
     /// A process has ended. Its messages in transit are still delivered. If its machine still runs, the kernel closes its connections.
     pub(crate) fn close_connections(&mut self, node: usize, death: Death) {
         for peer in self.peers_of(node) {
-            for way in Way::ALL {
-                self.network.connection(node, peer, way).close();
-                self.network.connection(peer, node, way).stop_reading();
+            for purpose in Purpose::ALL {
+                self.network.connection(node, peer, purpose).close();
+                self.network.connection(peer, node, purpose).stop_reading();
             }
             if death == Death::Process && self.network.is_open_both_ways(peer, node) {
                 let delay_us = self.network.delay_us(node, peer);
@@ -243,7 +243,7 @@ impl World {
     }
 
     fn tell_end(&mut self, node: usize, gone: usize, delay_us: u64) {
-        let up = Way::ALL.into_iter().find_map(|way| self.network.connection(node, gone, way).up);
+        let up = Purpose::ALL.into_iter().find_map(|purpose| self.network.connection(node, gone, purpose).up);
         if let Some(to_incarnation) = up {
             let incarnation = self.hosts[node].incarnation;
             self.after(delay_us, Event::Ended { node, incarnation, gone, to_incarnation });
@@ -256,9 +256,9 @@ impl World {
             return;
         }
         let Some(_) = self.unless_paused(node, Event::Ended { node, incarnation, gone, to_incarnation }) else { return };
-        for way in Way::ALL {
-            if self.network.connection(node, gone, way).up == Some(to_incarnation) {
-                self.link_ended(node, gone, way, Disconnect::ByPeer);
+        for purpose in Purpose::ALL {
+            if self.network.connection(node, gone, purpose).up == Some(to_incarnation) {
+                self.link_ended(node, gone, purpose, Disconnect::ByPeer);
             }
         }
         self.serve_links(node);
@@ -266,9 +266,9 @@ impl World {
 
     /// Resets the connections from a node to a peer; messages in transit are lost. Returns whether there were any.
     pub(crate) fn reset(&mut self, node: usize, peer: usize) -> bool {
-        let is_connected = Way::ALL.into_iter().any(|way| self.network.connection(node, peer, way).up.is_some());
+        let is_connected = Purpose::ALL.into_iter().any(|purpose| self.network.connection(node, peer, purpose).up.is_some());
         if is_connected {
-            Way::ALL.into_iter().for_each(|way| self.network.connection(node, peer, way).stop_reading());
+            Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(node, peer, purpose).stop_reading());
             self.tell_end(node, peer, 0);
         }
         is_connected
@@ -277,10 +277,10 @@ impl World {
     /// A node closes all connections with a peer, in both directions: it would refuse the peer's next hello.
     pub(crate) fn shut_out(&mut self, node: usize, peer: usize) {
         for (from, to) in [(node, peer), (peer, node)] {
-            for way in Way::ALL {
-                self.network.connection(from, to, way).stop_reading();
-                if self.network.connection(from, to, way).up.is_some() {
-                    self.link_ended(from, to, way, Disconnect::Refused);
+            for purpose in Purpose::ALL {
+                self.network.connection(from, to, purpose).stop_reading();
+                if self.network.connection(from, to, purpose).up.is_some() {
+                    self.link_ended(from, to, purpose, Disconnect::Refused);
                 }
             }
         }

@@ -3,11 +3,11 @@
 
 use kvnode::Node;
 use kvnode::limits::SEED_RETRY_US;
+use wire::Purpose;
 
 use crate::addresses::Address;
 use crate::effects::Effect;
 use crate::event::{Death, Event};
-use crate::network::Way;
 use crate::trace::tell;
 use crate::world::World;
 
@@ -93,7 +93,7 @@ impl World {
                 tell!(self, "n{} has found n{} at {}", node + 1, machine + 1, seed.for_peers());
                 self.report.effects[Effect::SeedAnswered] += 1;
                 let now = self.hosts[machine].clock.instant(self.now_us);
-                Way::ALL.into_iter().for_each(|way| self.network.connection(machine, node, way).link.dial_now(now));
+                Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(machine, node, purpose).link.dial_now(now));
                 return self.serve_links(machine);
             }
         }

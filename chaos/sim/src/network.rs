@@ -21,26 +21,6 @@ use crate::network_plan::{LinkQuality, NetworkPlan};
 use crate::plan::Plan;
 use crate::stream::stream;
 
-/// Which of the three connections from one node to another.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Way {
-    Control,
-    Entries,
-    Snapshot,
-}
-
-impl Way {
-    pub(crate) const ALL: [Way; 3] = [Way::Control, Way::Entries, Way::Snapshot];
-
-    pub(crate) fn purpose(self) -> Purpose {
-        match self {
-            Way::Control => Purpose::Control,
-            Way::Entries => Purpose::Entries,
-            Way::Snapshot => Purpose::Snapshot,
-        }
-    }
-}
-
 /// A message in transit.
 #[derive(Clone, Debug)]
 pub(crate) struct Parcel {
@@ -50,7 +30,7 @@ pub(crate) struct Parcel {
     pub(crate) to: usize,
     /// The incarnation that it was sent to.
     pub(crate) to_incarnation: u64,
-    pub(crate) way: Way,
+    pub(crate) purpose: Purpose,
     /// The connection that it was sent on.
     pub(crate) number: u64,
     /// A copy of a message that has arrived before.
@@ -68,7 +48,7 @@ pub(crate) struct Dial {
     pub(crate) to: usize,
     /// Where it expects that member.
     pub(crate) address: Address,
-    pub(crate) way: Way,
+    pub(crate) purpose: Purpose,
     pub(crate) number: u64,
 }
 
@@ -189,15 +169,15 @@ impl Network {
         from * self.node_count + to
     }
 
-    pub(crate) fn connection(&mut self, from: usize, to: usize, way: Way) -> &mut Connection {
+    pub(crate) fn connection(&mut self, from: usize, to: usize, purpose: Purpose) -> &mut Connection {
         let link = self.link(from, to);
-        &mut self.connections[3 * link + way as usize]
+        &mut self.connections[3 * link + purpose.number()]
     }
 
     /// The next action of a connection's `Link`.
-    pub(crate) fn poll(&mut self, from: usize, to: usize, way: Way, now: Instant) -> Option<LinkAction> {
+    pub(crate) fn poll(&mut self, from: usize, to: usize, purpose: Purpose, now: Instant) -> Option<LinkAction> {
         let jitter = self.jitter();
-        self.connection(from, to, way).link.poll(now, jitter)
+        self.connection(from, to, purpose).link.poll(now, jitter)
     }
 
     pub(crate) fn jitter(&mut self) -> f64 {
@@ -295,9 +275,9 @@ impl Network {
     }
 
     /// A ping arrives after the messages in transit on its connection, and is answered at once. Pings are never lost.
-    pub(crate) fn ping(&mut self, now_us: u64, from: usize, to: usize, way: Way) {
+    pub(crate) fn ping(&mut self, now_us: u64, from: usize, to: usize, purpose: Purpose) {
         let (there_us, back_us) = (self.delay_us(from, to), self.delay_us(to, from));
-        let connection = self.connection(from, to, way);
+        let connection = self.connection(from, to, purpose);
         connection.pong_at_us = Some(connection.last_arrival_us.max(now_us + there_us) + back_us);
     }
 
@@ -308,7 +288,7 @@ impl Network {
     }
 
     /// Sends a message of `len` bytes.
-    pub(crate) fn post(&mut self, now_us: u64, from: usize, to: usize, way: Way, len: u64) -> Posted {
+    pub(crate) fn post(&mut self, now_us: u64, from: usize, to: usize, purpose: Purpose, len: u64) -> Posted {
         let (quality, link) = (self.quality(from, to), self.link(from, to));
         let Network { plan, connections, rngs, .. } = self;
         let is_shared = plan.shared_line;
@@ -316,7 +296,7 @@ impl Network {
             Some(_) => connections[3 * link..3 * link + 3].iter().map(|connection| connection.free_at_us).max().unwrap_or(0),
             None => 0,
         };
-        let (connection, rng) = (&mut connections[3 * link + way as usize], &mut rngs[link]);
+        let (connection, rng) = (&mut connections[3 * link + purpose.number()], &mut rngs[link]);
         if connection.up.is_none() {
             return Posted::Nowhere;
         }
@@ -351,9 +331,9 @@ impl Network {
 
     /// A message arrives: whether the peer reads it. If the link is cut, messages in order are kept until the end of the cut.
     pub(crate) fn arrived(&mut self, parcel: &Parcel, incarnation: u64) -> Arrived {
-        let Parcel { from, to, to_incarnation, way, number, is_old, .. } = *parcel;
+        let Parcel { from, to, to_incarnation, purpose, number, is_old, .. } = *parcel;
         let (is_open, in_order, past_incarnations) = (self.is_open(from, to), self.plan.in_order, self.plan.past_incarnations);
-        let connection = self.connection(from, to, way);
+        let connection = self.connection(from, to, purpose);
         if in_order && !is_old {
             if connection.accepted != Some(number) || to_incarnation != incarnation {
                 return Arrived::TooLate;
@@ -376,7 +356,7 @@ impl Network {
 
     /// The delay until the messages that waited for the end of a cut arrive, if there are any.
     pub(crate) fn resumes_in_us(&mut self, from: usize, to: usize) -> Option<u64> {
-        let waits = Way::ALL.into_iter().any(|way| !self.connection(from, to, way).stalled.is_empty());
+        let waits = Purpose::ALL.into_iter().any(|purpose| !self.connection(from, to, purpose).stalled.is_empty());
         let link = self.link(from, to);
         (waits && self.is_open(from, to)).then(|| self.quality(from, to).base_us + self.rngs[link].u64(0..REPEAT_US))
     }
@@ -386,7 +366,7 @@ impl Network {
         if !self.is_open(from, to) {
             return Vec::new(); // cut again
         }
-        Way::ALL.into_iter().flat_map(|way| std::mem::take(&mut self.connection(from, to, way).stalled)).collect()
+        Purpose::ALL.into_iter().flat_map(|purpose| std::mem::take(&mut self.connection(from, to, purpose).stalled)).collect()
     }
 
     // Old messages.

@@ -4,13 +4,13 @@ use std::rc::Rc;
 
 use kvnode::{Applied, ClientId, Outbox, State};
 use raft::{Index, Message, NodeId, Term};
+use wire::Purpose;
 use wire::client::Reply;
 use wire::peer::PeerFrame;
 
 use crate::check::{Vote, is_kept, leads};
 use crate::disk::WatchedDisk;
 use crate::ledger::Ledger;
-use crate::network::Way;
 
 /// Messages that leave at one instant.
 #[derive(Default, Debug)]
@@ -35,7 +35,7 @@ impl Sent {
 #[derive(Clone, Debug)]
 pub(crate) struct Outgone {
     pub(crate) to: NodeId,
-    pub(crate) way: Way,
+    pub(crate) purpose: Purpose,
     /// It is a reply.
     pub(crate) is_answer: bool,
     pub(crate) frame: Rc<[u8]>,
@@ -85,10 +85,10 @@ impl Outbox for Outgoing<'_> {
         self.bytes.clear();
         wire::peer::encode_raft(message, entries, self.bytes);
         let frame = self.bytes.as_slice().into();
-        let way = if matches!(message, Message::Append { .. }) { Way::Entries } else { Way::Control };
+        let purpose = Purpose::of_message(message);
         let vote = Vote::of(self.node, to, message);
         let sent = self.now();
-        sent.frames.push(Outgone { to, way, is_answer: is_answer(message), frame });
+        sent.frames.push(Outgone { to, purpose, is_answer: is_answer(message), frame });
         sent.votes.extend(vote);
         sent.asks |= matches!(message, Message::ReadIndex { .. });
         if let Some(leads) = leads(message).filter(|leads| sent.leads.last() != Some(leads)) {
@@ -100,9 +100,8 @@ impl Outbox for Outgoing<'_> {
         self.bytes.clear();
         wire::peer::encode_peer(frame, self.bytes);
         let bytes = self.bytes.as_slice().into();
-        let is_chunk = matches!(frame, PeerFrame::SnapshotChunk { .. });
-        let way = if is_chunk { Way::Snapshot } else { Way::Control };
-        self.now().frames.push(Outgone { to, way, is_answer: is_chunk, frame: bytes });
+        let purpose = frame.purpose();
+        self.now().frames.push(Outgone { to, purpose, is_answer: purpose == Purpose::Snapshot, frame: bytes });
     }
 
     fn flush(&mut self) {

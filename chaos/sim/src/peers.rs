@@ -1,11 +1,12 @@
 //! Messages between nodes, from sending to arrival.
 
 use raft::NodeId;
+use wire::Purpose;
 use wire::frame::FrameBuffer;
 
 use crate::effects::Effect;
 use crate::event::Event;
-use crate::network::{Arrived, Parcel, Posted, Way};
+use crate::network::{Arrived, Parcel, Posted};
 use crate::outgoing::Sent;
 use crate::trace::tell;
 use crate::words::{Said, on_its_way};
@@ -34,12 +35,12 @@ impl World {
             let Some(to) = self.place_of(node, outgone.to) else { continue };
             self.traffic.requests += u64::from(!outgone.is_answer);
             self.traffic.bytes += outgone.frame.len() as u64;
-            let posted = self.network.post(self.now_us, node, to, outgone.way, outgone.frame.len() as u64);
+            let posted = self.network.post(self.now_us, node, to, outgone.purpose, outgone.frame.len() as u64);
             let (delays, is_lost) = match (posted, &self.conditions) {
                 (Posted::Nowhere, _) => continue,
                 (Posted::NoRoom, _) => {
                     self.report.effects[Effect::QueueFull] += 1;
-                    if let (Way::Entries, Some(running)) = (outgone.way, &mut self.hosts[node].process) {
+                    if let (Purpose::Entries, Some(running)) = (outgone.purpose, &mut self.hosts[node].process) {
                         running.peer_unreachable(outgone.to);
                     }
                     continue;
@@ -52,13 +53,21 @@ impl World {
                 tell!(self, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&outgone.frame));
             }
             self.report.effects[Effect::DuplicatedMessage] += u64::from(delays[1].is_some());
-            let connection = self.network.connection(node, to, outgone.way);
+            let connection = self.network.connection(node, to, outgone.purpose);
             if delays == [None, None] && self.conditions.is_some() {
                 connection.never_arrives(outgone.frame.len() as u64);
             }
             let (Some(to_incarnation), number) = (connection.up, connection.number) else { continue };
-            let parcel =
-                Parcel { from: node, from_incarnation, to, to_incarnation, way: outgone.way, number, is_old: false, frame: outgone.frame };
+            let parcel = Parcel {
+                from: node,
+                from_incarnation,
+                to,
+                to_incarnation,
+                purpose: outgone.purpose,
+                number,
+                is_old: false,
+                frame: outgone.frame,
+            };
             self.network.keep(&parcel);
             if let [Some(delay_us), None] = delays {
                 self.tell_progress(&parcel, delay_us);
@@ -84,10 +93,10 @@ impl World {
 
     /// Part of a frame has arrived.
     pub(crate) fn progress(&mut self, parcel: &Parcel) {
-        let Parcel { from, from_incarnation, to, to_incarnation, way, number, .. } = *parcel;
+        let Parcel { from, from_incarnation, to, to_incarnation, purpose, number, .. } = *parcel;
         let is_alive =
             |world: &World, node: usize, incarnation| world.hosts[node].incarnation == incarnation && world.hosts[node].process.is_some();
-        let is_read = self.network.connection(from, to, way).accepted == Some(number) && self.network.is_open_both_ways(from, to);
+        let is_read = self.network.connection(from, to, purpose).accepted == Some(number) && self.network.is_open_both_ways(from, to);
         if !is_read
             || !is_alive(self, from, from_incarnation)
             || !is_alive(self, to, to_incarnation)
@@ -98,10 +107,10 @@ impl World {
         }
         // All other messages to this peer may wait behind the rest of the frame, on any connection.
         let now = self.hosts[from].clock.instant(self.now_us);
-        Way::ALL.into_iter().for_each(|way| self.network.connection(from, to, way).link.heard(now));
+        Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(from, to, purpose).link.heard(now));
         for (node, peer) in [(to, from), (from, to)] {
             let peer = self.hosts[peer].identity.node;
-            self.hand_in(node, |node| node.peer_progress(peer, way.purpose()));
+            self.hand_in(node, |node| node.peer_progress(peer, purpose));
         }
     }
 

@@ -12,9 +12,6 @@ use super::limits::{PEER_SILENT_MIN, SILENT_ELECTIONS_MAX};
 use super::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent};
 use crate::address::Address;
 
-/// In the order of `Peer::links`.
-const PURPOSES: [Purpose; 3] = [Purpose::Control, Purpose::Entries, Purpose::Snapshot];
-
 /// A peer that has never answered is reported after this time, or after twice the election timeout if that is longer.
 const FIRST_GREETING_MIN: Duration = Duration::from_secs(2);
 
@@ -94,7 +91,7 @@ impl Links {
                     }
                 }
                 None => {
-                    let links = PURPOSES.map(|_| Slot { link: Link::new(self.timeouts, now), key: None, is_plain: false });
+                    let links = Purpose::ALL.map(|_| Slot { link: Link::new(self.timeouts, now), key: None, is_plain: false });
                     let peer = Peer {
                         name,
                         address,
@@ -113,7 +110,7 @@ impl Links {
 
     pub(crate) fn poll(&mut self, now: Instant, due: &mut Vec<ConnectionAction>) {
         for (&id, peer) in &mut self.peers {
-            for (slot, purpose) in peer.links.iter_mut().zip(PURPOSES) {
+            for (slot, purpose) in peer.links.iter_mut().zip(Purpose::ALL) {
                 while let Some(action) = slot.link.poll(now, self.random.f64()) {
                     match (action, slot.key) {
                         (LinkAction::Dial, _) => due.push(ConnectionAction::Dial { peer: id, purpose }),
@@ -272,11 +269,7 @@ impl Links {
 
 impl Peer {
     fn slot(&mut self, purpose: Purpose) -> &mut Slot {
-        match purpose {
-            Purpose::Control => &mut self.links[0],
-            Purpose::Entries => &mut self.links[1],
-            Purpose::Snapshot => &mut self.links[2],
-        }
+        &mut self.links[purpose.number()]
     }
 
     /// Logs once that the control link is down. A refusal is logged elsewhere, with its reason.
@@ -346,7 +339,7 @@ mod tests {
         let mut links = Links::new(PACE, 1);
         links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], start);
         assert_eq!(closed(&mut links, start), []);
-        for (number, purpose) in (1..).zip(PURPOSES) {
+        for (number, purpose) in (1..).zip(Purpose::ALL) {
             links.dialled(peer, purpose, KeyData::from_ffi(number).into());
             links.connected(peer, purpose, start);
             assert_eq!(links.greeted(peer, purpose, Incarnation(1), start), None);
@@ -358,6 +351,6 @@ mod tests {
             }
             assert_eq!(closed(&mut links, at(ms)), [], "after {ms} ms");
         }
-        assert_eq!(closed(&mut links, at(4000 + 3000)), PURPOSES);
+        assert_eq!(closed(&mut links, at(4000 + 3000)), Purpose::ALL);
     }
 }

@@ -383,12 +383,11 @@ impl Network {
 
 impl Outbox for Network {
     fn send(&mut self, to: NodeId, message: &Message, entries: &[u8]) {
-        let is_append = matches!(message, Message::Append { .. });
-        let purpose = if is_append { Purpose::Entries } else { Purpose::Control };
+        let purpose = Purpose::of_message(message);
         // Without a link the message is lost, as on any network. Raft was told when the link broke.
         let Some((key, output)) = self.link_output(to, purpose) else { return };
         if output.len() + entries.len() > LINK_OUTPUT_BYTES_MAX {
-            if is_append {
+            if purpose == Purpose::Entries {
                 self.overflowed.insert(to);
             }
             return;
@@ -398,7 +397,7 @@ impl Outbox for Network {
     }
 
     fn send_auxiliary(&mut self, to: NodeId, frame: &PeerFrame<'_>) {
-        let purpose = if matches!(frame, PeerFrame::SnapshotChunk { .. }) { Purpose::Snapshot } else { Purpose::Control };
+        let purpose = frame.purpose();
         // The peer asks again for what is dropped here. On a slow link a second chunk would only delay the first.
         let unsent_max = if purpose == Purpose::Snapshot { 1 } else { LINK_OUTPUT_BYTES_MAX };
         let Some((key, output)) = self.link_output(to, purpose) else { return };
