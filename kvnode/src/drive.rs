@@ -22,7 +22,7 @@ impl<D: Disk> Node<D> {
             || replica.store.has_room_again()
             || requests.has_answers(replica.clock.now_us)
             || self.can_release_parked()
-            || replica.announcements.has_news()
+            || replica.announcements.has_new_addresses()
             || replica.announcements.own.starts.is_empty()
             || replica.digests.is_changed()
             || replica.has_slice_to_take(state)
@@ -89,7 +89,7 @@ impl<D: Disk> Node<D> {
         self.replica.record_start(&self.state.members)?;
         self.all_applied();
         self.compare_digests(outbox)?;
-        self.replica.announcements.send_news(&self.state.members, outbox);
+        self.replica.announcements.send_new_addresses(&self.state.members, outbox);
         // 5. Snapshots, one slice or chunk at a time: this node's own, one for a peer, one from a peer.
         self.counters.snapshots_taken += u64::from(self.replica.take_slice(&mut self.state)?);
         self.replica.send_snapshots(outbox)?;
@@ -152,7 +152,6 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// An entry was applied.
     fn applied(&mut self, applied: &Applied) {
         let index = applied.entry.index;
         self.replica.applied(&self.state.members, applied);

@@ -59,12 +59,12 @@ impl<D: Disk> Node<D> {
         // Raft takes all entries from the first one that it does not have, or none. The bytes from there on are those of this message, even where an
         // old entry had the same index: it was truncated.
         let metas = if let Message::Append { entries, .. } = &message { entries.clone() } else { Vec::new() };
-        let news = metas.iter().position(|meta| raft.log().base().index < meta.index && !raft.log().holds(meta.id()));
+        let first_new = metas.iter().position(|meta| raft.log().base().index < meta.index && !raft.log().holds(meta.id()));
         raft.step(from, message);
-        if let Some(news) = news
-            && raft.log().holds(metas[news].id())
+        if let Some(first_new) = first_new
+            && raft.log().holds(metas[first_new].id())
         {
-            for (meta, entry) in metas.iter().zip(entries).skip(news) {
+            for (meta, entry) in metas.iter().zip(entries).skip(first_new) {
                 self.replica.stage(&self.state.members, meta.index, entry);
             }
         }

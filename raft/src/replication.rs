@@ -158,9 +158,9 @@ impl Raft {
         for (peer, progress) in &mut leader.progress {
             let is_voter = self.membership.voters.contains(peer);
             let committed_there = commit_index.min(progress.match_index());
-            let is_news = leader.commit_update_due && progress.commit_sent < committed_there;
+            let has_new_commit = leader.commit_update_due && progress.commit_sent < committed_there;
             progress.repeat_due |= leader.heartbeat_due;
-            if leader.heartbeat_due || is_news || (is_new_round && is_voter) {
+            if leader.heartbeat_due || has_new_commit || (is_new_round && is_voter) {
                 let read_token = token.filter(|_| is_voter);
                 self.outbox.push((*peer, Message::Heartbeat { term, leader_commit: commit_index, read_token }));
                 progress.commit_sent = progress.commit_sent.max(committed_there);

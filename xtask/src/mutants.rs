@@ -102,17 +102,19 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let start = Instant::now();
     let mutants = chosen(all()?, &options.names)?;
     println!("seed={} (the same draws again with: cargo xtask mutants --seed {})", options.seed, options.seed);
-    let home = Home::lock()?;
+    let mutants_dir = MutantsDir::lock()?;
     let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(2)).min(mutants.len());
     let lacks = Host::probe().lacks().join(",");
-    let labs = (0..count).map(|number| Lab::prepare(&home, number, options.seed, &lacks, &mutants)).collect::<Result<Vec<Lab>>>()?;
+    let sandboxes = (0..count)
+        .map(|number| Sandbox::prepare(&mutants_dir, number, options.seed, &lacks, &mutants))
+        .collect::<Result<Vec<Sandbox>>>()?;
     println!("{:<52} | {:<10} | {:<72} | {:<10} | {:>7}", "mutant", "tier", "caught by", "seed", "seconds");
     let mut todo: VecDeque<&Mutant> = mutants.iter().collect();
     todo.rotate_left(usize::try_from(options.seed)? % mutants.len()); // if time is short, other ones are left out each time
     let todo = Mutex::new(todo);
     let tally: Mutex<Tally> = Mutex::new(Tally::default());
     std::thread::scope(|scope| {
-        for (number, mut lab) in labs.into_iter().enumerate() {
+        for (number, mut sandbox) in sandboxes.into_iter().enumerate() {
             let (todo, tally) = (&todo, &tally);
             scope.spawn(move || {
                 loop {
@@ -121,7 +123,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
                         break;
                     }
                     let Some(mutant) = next(&mut todo.lock().expect("no panic")) else { break };
-                    let verdicts = lab.judge(mutant);
+                    let verdicts = sandbox.judge(mutant);
                     tally.lock().expect("no panic").count(options.seed, mutant, verdicts);
                 }
             });
@@ -251,24 +253,24 @@ fn catcher(tier: String, test: &str) -> Result<Catcher> {
 }
 
 /// The directory of all copies.
-struct Home {
+struct MutantsDir {
     dir: PathBuf,
     /// Prevents a second run, which would change the same copies.
     _lock: File,
 }
 
-impl Home {
-    fn lock() -> Result<Home> {
+impl MutantsDir {
+    fn lock() -> Result<MutantsDir> {
         let dir = crate::target_dir().join("mutants");
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let lock = File::create(dir.join("lock"))?;
         lock.try_lock().with_context(|| format!("another run works in {}", dir.display()))?;
-        Ok(Home { dir, _lock: lock })
+        Ok(MutantsDir { dir, _lock: lock })
     }
 }
 
 /// A copy of the sources with its own build directory.
-struct Lab {
+struct Sandbox {
     dir: PathBuf,
     seed: u64,
     /// The facilities that the host lacks, for tests that need them.
@@ -276,7 +278,7 @@ struct Lab {
     /// By program, the names of all tests that the mutants need.
     filters: BTreeMap<Vec<String>, Vec<String>>,
     /// The results of programs that were run without a mutant.
-    sound: BTreeMap<Vec<String>, Result<Ran, String>>,
+    baselines: BTreeMap<Vec<String>, Result<Ran, String>>,
 }
 
 /// The result of a command.
@@ -288,28 +290,28 @@ struct Ran {
     stderr: String,
 }
 
-impl Lab {
-    fn prepare(home: &Home, number: usize, seed: u64, lacks: &str, mutants: &[Mutant]) -> Result<Lab> {
+impl Sandbox {
+    fn prepare(mutants_dir: &MutantsDir, number: usize, seed: u64, lacks: &str, mutants: &[Mutant]) -> Result<Sandbox> {
         let mut filters: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
         for Catcher { program, filter, .. } in mutants.iter().flat_map(|mutant| &mutant.catchers) {
             filters.entry(program.clone()).or_default().push(filter.clone());
         }
-        let (dir, lacks) = (home.dir.join(number.to_string()), lacks.to_owned());
-        let lab = Lab { dir, seed, lacks, filters, sound: BTreeMap::new() };
-        lab.clear(); // the rest of an interrupted run
-        std::fs::create_dir_all(lab.tmp())?;
+        let (dir, lacks) = (mutants_dir.dir.join(number.to_string()), lacks.to_owned());
+        let sandbox = Sandbox { dir, seed, lacks, filters, baselines: BTreeMap::new() };
+        sandbox.clear(); // the rest of an interrupted run
+        std::fs::create_dir_all(sandbox.tmp())?;
         let list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
         let output = Command::new("git").args(list).current_dir(crate::root()).output().context("cannot run git")?;
         ensure!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
         for path in String::from_utf8(output.stdout)?.split_terminator('\0') {
-            let (from, to) = (crate::root().join(path), lab.tree().join(path));
+            let (from, to) = (crate::root().join(path), sandbox.tree().join(path));
             // A file that was deleted and not committed is still listed.
             if from.is_file() {
                 std::fs::create_dir_all(to.parent().unwrap_or(&to))?;
                 std::fs::copy(&from, &to).with_context(|| format!("cannot copy {path}"))?;
             }
         }
-        Ok(lab)
+        Ok(sandbox)
     }
 
     fn tree(&self) -> PathBuf {
@@ -328,19 +330,19 @@ impl Lab {
 
     /// The verdict of each of its tests, with the seed and the duration in seconds.
     fn judge(&mut self, mutant: &Mutant) -> Vec<(Verdict, u64, f64)> {
-        let unsound: Vec<Option<String>> = mutant.catchers.iter().map(|catcher| self.unsound(catcher).err()).collect();
+        let baseline_error: Vec<Option<String>> = mutant.catchers.iter().map(|catcher| self.baseline_error(catcher).err()).collect();
         let mut verdicts = Vec::new();
-        let exposed = self.expose(mutant, |lab| {
-            for (catcher, unsound) in mutant.catchers.iter().zip(&unsound) {
+        let applied = self.with_mutant(mutant, |sandbox| {
+            for (catcher, baseline_error) in mutant.catchers.iter().zip(&baseline_error) {
                 let begun = Instant::now();
-                let (verdict, seed) = match unsound {
-                    Some(why) => (Verdict::Wrong(format!("its test fails without it: {why}")), lab.seed),
-                    None => lab.try_draws(catcher),
+                let (verdict, seed) = match baseline_error {
+                    Some(why) => (Verdict::Wrong(format!("its test fails without it: {why}")), sandbox.seed),
+                    None => sandbox.try_draws(catcher),
                 };
                 verdicts.push((verdict, seed, begun.elapsed().as_secs_f64()));
             }
         });
-        if let Err(error) = exposed {
+        if let Err(error) = applied {
             verdicts = vec![(Verdict::Wrong(format!("{error:#}")), self.seed, 0.0); mutant.catchers.len()];
         }
         verdicts
@@ -362,19 +364,19 @@ impl Lab {
     }
 
     /// Checks that the tests pass without a mutant. All needed tests of a program run at once.
-    fn unsound(&mut self, catcher: &Catcher) -> Result<(), String> {
-        let ran = match self.sound.get(&catcher.program) {
+    fn baseline_error(&mut self, catcher: &Catcher) -> Result<(), String> {
+        let ran = match self.baselines.get(&catcher.program) {
             Some(known) => known,
             None => {
                 let ran = self.test(&catcher.program, &self.filters[&catcher.program], self.seed).map_err(|error| format!("{error:#}"));
-                self.sound.entry(catcher.program.clone()).or_insert(ran)
+                self.baselines.entry(catcher.program.clone()).or_insert(ran)
             }
         };
         judge_without(ran.as_ref().map_err(Clone::clone)?, &catcher.filter).map_err(|error| format!("{error:#}"))
     }
 
     /// Applies a mutant, runs `act`, and reverts it.
-    fn expose(&self, mutant: &Mutant, mut act: impl FnMut(&Lab)) -> Result<()> {
+    fn with_mutant(&self, mutant: &Mutant, mut act: impl FnMut(&Sandbox)) -> Result<()> {
         let read = |file: &String| std::fs::read(self.tree().join(file)).with_context(|| format!("it no longer applies: {file}"));
         let originals = mutant.files.iter().map(read).collect::<Result<Vec<Vec<u8>>>>()?;
         let done = self.apply(mutant).and_then(|()| {
@@ -442,7 +444,7 @@ impl Lab {
     }
 }
 
-impl Drop for Lab {
+impl Drop for Sandbox {
     /// The build directory is kept: it saves most of the time of the next run.
     fn drop(&mut self) {
         self.clear();

@@ -200,7 +200,7 @@ impl World {
                 let id = self.hosts[node].identity.node;
                 self.checker.asked(id, ClientId(number), request_id, &request);
                 let now_us = self.hosts[node].clock.micros(self.now_us);
-                self.hand_in(node, |node| {
+                self.pass_input(node, |node| {
                     let asked = node.client_frame(ClientId(number), frame, now_us, &mut Vec::new());
                     assert_eq!(asked, Ok(kvnode::FrameOutcome::Pending), "what a clerk asks is known");
                 });
@@ -297,7 +297,7 @@ impl World {
         }
         self.clerks.connections.remove(number);
         if self.hosts[node].incarnation == incarnation {
-            self.hand_in(node, |node| node.client_gone(ClientId(number)));
+            self.pass_input(node, |node| node.client_gone(ClientId(number)));
         }
     }
 }

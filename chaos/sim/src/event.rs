@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use clerk::Token;
 
-use crate::network::{Dial, Parcel};
+use crate::network::{Dial, Packet};
 
 pub(crate) enum Event {
     Tick {
@@ -17,11 +17,11 @@ pub(crate) enum Event {
         incarnation: u64,
     },
     Deliver {
-        parcel: Parcel,
+        packet: Packet,
     },
     /// Part of a long frame has arrived.
     Progress {
-        parcel: Parcel,
+        packet: Packet,
     },
     /// Messages that were held back by a cut are sent again.
     Resume {
@@ -61,7 +61,7 @@ pub(crate) enum Event {
         down_us: u64,
     },
     /// A node has learned that a peer has another disk id than before.
-    ShutOut {
+    ClosePeer {
         node: usize,
         peer: usize,
     },

@@ -115,8 +115,8 @@ impl World {
             }
             Fault::Replay { from, to, pick, count } => {
                 for (from, to) in self.pairs(*from, *to) {
-                    for (place, parcel) in (0..).zip(self.network.pick_old(from, to, *pick, *count)) {
-                        self.after(50 * place, Event::Deliver { parcel });
+                    for (place, packet) in (0..).zip(self.network.pick_old(from, to, *pick, *count)) {
+                        self.after(50 * place, Event::Deliver { packet });
                     }
                 }
             }
@@ -260,7 +260,7 @@ impl World {
         if !self.calm {
             self.network.mend(links);
             tell!(self, "a cut is over, cut now: {}", self.network);
-            self.mended();
+            self.cuts_healed();
         }
     }
 }

@@ -221,7 +221,7 @@ impl World {
     // Turns.
 
     /// Passes an input to a running node, and drives the node now or with a later input: a turn of the real loop reads all that has arrived.
-    pub(crate) fn hand_in(&mut self, node: usize, input: impl FnOnce(&mut Process)) {
+    pub(crate) fn pass_input(&mut self, node: usize, input: impl FnOnce(&mut Process)) {
         let host = &mut self.hosts[node];
         if self.waking != Some(node) && host.paused_until_us <= self.now_us && host.rng.u32(0..3) > 0 {
             return self.with_node(node, input);
@@ -317,7 +317,7 @@ impl World {
         self.report.truncations += truncations;
         self.report.leader_changes = self.checker.leader_changes;
         *overtaken |= truncations > 0 && *syncing;
-        let news = running.take_events();
+        let events = running.take_events();
         let newest = running.store().snapshot().map(|newest| newest.meta.last);
         if holds_less {
             self.check_acknowledged(node);
@@ -333,7 +333,7 @@ impl World {
             host.newest_snapshot = newest;
             self.report.snapshots += 1;
         }
-        for event in news {
+        for event in events {
             match event {
                 NodeEvent::Installed { .. } => self.report.installs += 1,
                 NodeEvent::Formed => self.formed = true,
@@ -345,7 +345,7 @@ impl World {
                     }
                     self.check_refused(node, peer, &refused.message);
                     // Between two turns, as all other actions of links.
-                    self.after(0, Event::ShutOut { node, peer });
+                    self.after(0, Event::ClosePeer { node, peer });
                 }
                 _ => {}
             }

@@ -152,8 +152,8 @@ impl World {
         let now = self.hosts[from].clock.instant(self.now_us);
         let connection = self.network.connection(from, to, purpose);
         connection.open(to_incarnation);
-        let news = connection.link.greeted(Incarnation(to_incarnation), now);
-        self.report_peer_event(from, to, news);
+        let event = connection.link.greeted(Incarnation(to_incarnation), now);
+        self.report_peer_event(from, to, event);
         // The peer has just dialled, so it is up: this node need not wait before it dials back.
         let now = self.hosts[to].clock.instant(self.now_us);
         Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(to, from, purpose).link.dial_now(now));
@@ -201,30 +201,30 @@ impl World {
     /// A connection has ended, or could not be opened.
     fn link_ended(&mut self, node: usize, peer: usize, purpose: Purpose, end: Disconnect) {
         let (now, jitter) = (self.hosts[node].clock.instant(self.now_us), self.network.jitter());
-        let news = self.network.connection(node, peer, purpose).link.ended(end, now, jitter);
-        self.closed(node, peer, purpose, end, news);
+        let event = self.network.connection(node, peer, purpose).link.ended(end, now, jitter);
+        self.closed(node, peer, purpose, end, event);
     }
 
     /// Closes a connection whose `Link` already knows about the end.
-    fn closed(&mut self, node: usize, peer: usize, purpose: Purpose, end: Disconnect, news: Option<PeerEvent>) {
+    fn closed(&mut self, node: usize, peer: usize, purpose: Purpose, end: Disconnect, event: Option<PeerEvent>) {
         let was_up = self.network.connection(node, peer, purpose).close();
         self.report.effects[Effect::SilentPeer] += u64::from(was_up && end == Disconnect::Silent);
         if purpose == Purpose::Entries {
             self.report.breaks += u64::from(was_up);
             let peer = self.hosts[peer].identity.node;
-            self.hand_in(node, |node| node.peer_unreachable(peer));
+            self.pass_input(node, |node| node.peer_unreachable(peer));
         }
         if was_up {
             tell!(self, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
         }
-        self.report_peer_event(node, peer, news);
+        self.report_peer_event(node, peer, event);
     }
 
-    fn report_peer_event(&mut self, node: usize, peer: usize, news: Option<PeerEvent>) {
-        if let Some(PeerEvent::ProcessGone) = news {
+    fn report_peer_event(&mut self, node: usize, peer: usize, event: Option<PeerEvent>) {
+        if let Some(PeerEvent::ProcessGone) = event {
             tell!(self, "n{} learns that the process of n{} is gone", node + 1, peer + 1);
             let peer = self.hosts[peer].identity.node;
-            self.hand_in(node, |node| node.leader_lost(peer));
+            self.pass_input(node, |node| node.leader_lost(peer));
         }
     }
 
@@ -275,7 +275,7 @@ impl World {
     }
 
     /// A node closes all connections with a peer, in both directions: it would refuse the peer's next hello.
-    pub(crate) fn shut_out(&mut self, node: usize, peer: usize) {
+    pub(crate) fn close_peer(&mut self, node: usize, peer: usize) {
         for (from, to) in [(node, peer), (peer, node)] {
             for purpose in Purpose::ALL {
                 self.network.connection(from, to, purpose).stop_reading();

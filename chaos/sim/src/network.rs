@@ -23,7 +23,7 @@ use crate::stream::stream;
 
 /// A message in transit.
 #[derive(Clone, Debug)]
-pub(crate) struct Parcel {
+pub(crate) struct Packet {
     pub(crate) from: usize,
     /// The incarnation of the sender.
     pub(crate) from_incarnation: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Connection {
     last_arrival_us: u64,
     queued_bytes: u64,
     /// Messages that wait for the end of a cut; only in order.
-    stalled: VecDeque<Parcel>,
+    stalled: VecDeque<Packet>,
 }
 
 impl Connection {
@@ -119,10 +119,10 @@ pub(crate) type Delays = [Option<u64>; 2];
 /// The result of sending a message.
 pub(crate) enum Posted {
     /// The delays, and whether the network has lost the message, so that the connection had to send it again.
-    OnItsWay(Delays, bool),
-    Nowhere,
+    InTransit(Delays, bool),
+    NotConnected,
     /// The queue is full.
-    NoRoom,
+    QueueFull,
 }
 
 /// Old messages that are kept for replays, per directed link.
@@ -141,7 +141,7 @@ pub(crate) struct Network {
     connections: Vec<Connection>,
     /// Random numbers for the pauses between dials.
     jitter: Rng,
-    old: Vec<VecDeque<Parcel>>,
+    old: Vec<VecDeque<Packet>>,
     keeps_old: bool,
     rngs: Vec<Rng>,
     /// By node: its faults are over. Links between two such nodes are good, whatever the plan says.
@@ -298,10 +298,10 @@ impl Network {
         };
         let (connection, rng) = (&mut connections[3 * link + purpose.number()], &mut rngs[link]);
         if connection.up.is_none() {
-            return Posted::Nowhere;
+            return Posted::NotConnected;
         }
         if connection.queued_bytes + len > plan.queue_bytes_max && connection.queued_bytes > 0 {
-            return Posted::NoRoom;
+            return Posted::QueueFull;
         }
         let mut sent_at_us = now_us;
         if let Some(bytes_per_ms) = quality.bytes_per_ms {
@@ -315,10 +315,10 @@ impl Network {
             arrival_us = (arrival_us + if is_lost { REPEAT_US } else { 0 }).max(connection.last_arrival_us);
             connection.last_arrival_us = arrival_us;
             connection.queued_bytes += len;
-            return Posted::OnItsWay([Some(arrival_us - now_us), None], is_lost);
+            return Posted::InTransit([Some(arrival_us - now_us), None], is_lost);
         }
         if is_lost {
-            return Posted::OnItsWay([None, None], true);
+            return Posted::InTransit([None, None], true);
         }
         connection.queued_bytes += len;
         let mut delays = [Some(arrival_us - now_us), None];
@@ -326,12 +326,12 @@ impl Network {
             connection.queued_bytes += len;
             delays[1] = Some(sent_at_us - now_us + quality.base_us + rng.u64(0..=2 * quality.jitter_us));
         }
-        Posted::OnItsWay(delays, false)
+        Posted::InTransit(delays, false)
     }
 
     /// A message arrives: whether the peer reads it. If the link is cut, messages in order are kept until the end of the cut.
-    pub(crate) fn arrived(&mut self, parcel: &Parcel, incarnation: u64) -> Arrived {
-        let Parcel { from, to, to_incarnation, purpose, number, is_old, .. } = *parcel;
+    pub(crate) fn arrived(&mut self, packet: &Packet, incarnation: u64) -> Arrived {
+        let Packet { from, to, to_incarnation, purpose, number, is_old, .. } = *packet;
         let (is_open, in_order, past_incarnations) = (self.is_open(from, to), self.plan.in_order, self.plan.past_incarnations);
         let connection = self.connection(from, to, purpose);
         if in_order && !is_old {
@@ -339,12 +339,12 @@ impl Network {
                 return Arrived::TooLate;
             }
             if !is_open || !connection.stalled.is_empty() {
-                connection.stalled.push_back(parcel.clone());
+                connection.stalled.push_back(packet.clone());
                 return Arrived::Cut;
             }
         }
         if connection.number == number && !is_old {
-            connection.queued_bytes = connection.queued_bytes.saturating_sub(parcel.frame.len() as u64);
+            connection.queued_bytes = connection.queued_bytes.saturating_sub(packet.frame.len() as u64);
         }
         match () {
             () if !is_open => Arrived::Cut,
@@ -362,7 +362,7 @@ impl Network {
     }
 
     /// The messages that waited for the end of a cut, in order.
-    pub(crate) fn take_stalled(&mut self, from: usize, to: usize) -> Vec<Parcel> {
+    pub(crate) fn take_stalled(&mut self, from: usize, to: usize) -> Vec<Packet> {
         if !self.is_open(from, to) {
             return Vec::new(); // cut again
         }
@@ -372,26 +372,26 @@ impl Network {
     // Old messages.
 
     /// Keeps some messages for later replays.
-    pub(crate) fn keep(&mut self, parcel: &Parcel) {
+    pub(crate) fn keep(&mut self, packet: &Packet) {
         if !self.keeps_old {
             return;
         }
-        let link = self.link(parcel.from, parcel.to);
+        let link = self.link(packet.from, packet.to);
         // Only one in six, so that the kept messages are up to seconds old.
         if self.rngs[link].u32(0..6) == 0 {
             if self.old[link].len() == OLD_MAX {
                 self.old[link].pop_front();
             }
-            self.old[link].push_back(parcel.clone());
+            self.old[link].push_back(packet.clone());
         }
     }
 
     /// Some old messages of a link.
-    pub(crate) fn pick_old(&self, from: usize, to: usize, pick: u64, count: u32) -> Vec<Parcel> {
+    pub(crate) fn pick_old(&self, from: usize, to: usize, pick: u64, count: u32) -> Vec<Packet> {
         let old = &self.old[self.link(from, to)];
         let mut rng = Rng::with_seed(pick);
         let pick = |_| old.get(rng.usize(0..old.len().max(1))).cloned();
-        (0..count).filter_map(pick).map(|parcel| Parcel { is_old: true, ..parcel }).collect()
+        (0..count).filter_map(pick).map(|packet| Packet { is_old: true, ..packet }).collect()
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Sent {
     pub(crate) leads: Vec<(Term, Index)>,
     /// The node requests a read index from its leader.
     pub(crate) asks: bool,
-    pub(crate) frames: Vec<Outgone>,
+    pub(crate) frames: Vec<SentFrame>,
     pub(crate) replies: Vec<(ClientId, u64, Reply)>,
 }
 
@@ -33,7 +33,7 @@ impl Sent {
 
 /// One frame for a peer.
 #[derive(Clone, Debug)]
-pub(crate) struct Outgone {
+pub(crate) struct SentFrame {
     pub(crate) to: NodeId,
     pub(crate) purpose: Purpose,
     /// It is a reply.
@@ -88,7 +88,7 @@ impl Outbox for Outgoing<'_> {
         let purpose = Purpose::of_message(message);
         let vote = Vote::of(self.node, to, message);
         let sent = self.now();
-        sent.frames.push(Outgone { to, purpose, is_answer: is_answer(message), frame });
+        sent.frames.push(SentFrame { to, purpose, is_answer: is_answer(message), frame });
         sent.votes.extend(vote);
         sent.asks |= matches!(message, Message::ReadIndex { .. });
         if let Some(leads) = leads(message).filter(|leads| sent.leads.last() != Some(leads)) {
@@ -101,7 +101,7 @@ impl Outbox for Outgoing<'_> {
         wire::peer::encode_peer(frame, self.bytes);
         let bytes = self.bytes.as_slice().into();
         let purpose = frame.purpose();
-        self.now().frames.push(Outgone { to, purpose, is_answer: purpose == Purpose::Snapshot, frame: bytes });
+        self.now().frames.push(SentFrame { to, purpose, is_answer: purpose == Purpose::Snapshot, frame: bytes });
     }
 
     fn flush(&mut self) {

@@ -6,10 +6,10 @@ use wire::frame::FrameBuffer;
 
 use crate::effects::Effect;
 use crate::event::Event;
-use crate::network::{Arrived, Parcel, Posted};
+use crate::network::{Arrived, Packet, Posted};
 use crate::outgoing::Sent;
 use crate::trace::tell;
-use crate::words::{Said, on_its_way};
+use crate::words::{ShowFrame, on_its_way};
 use crate::world::World;
 
 impl World {
@@ -31,49 +31,49 @@ impl World {
         for vote in part.votes {
             self.checker_of(node).hear(id, vote);
         }
-        for outgone in part.frames {
-            let Some(to) = self.place_of(node, outgone.to) else { continue };
-            self.traffic.requests += u64::from(!outgone.is_answer);
-            self.traffic.bytes += outgone.frame.len() as u64;
-            let posted = self.network.post(self.now_us, node, to, outgone.purpose, outgone.frame.len() as u64);
+        for sent in part.frames {
+            let Some(to) = self.place_of(node, sent.to) else { continue };
+            self.traffic.requests += u64::from(!sent.is_answer);
+            self.traffic.bytes += sent.frame.len() as u64;
+            let posted = self.network.post(self.now_us, node, to, sent.purpose, sent.frame.len() as u64);
             let (delays, is_lost) = match (posted, &self.conditions) {
-                (Posted::Nowhere, _) => continue,
-                (Posted::NoRoom, _) => {
+                (Posted::NotConnected, _) => continue,
+                (Posted::QueueFull, _) => {
                     self.report.effects[Effect::QueueFull] += 1;
-                    if let (Purpose::Entries, Some(running)) = (outgone.purpose, &mut self.hosts[node].process) {
-                        running.peer_unreachable(outgone.to);
+                    if let (Purpose::Entries, Some(running)) = (sent.purpose, &mut self.hosts[node].process) {
+                        running.peer_unreachable(sent.to);
                     }
                     continue;
                 }
-                (Posted::OnItsWay(..), Some(conditions)) => (conditions.delays(outgone.is_answer, &mut self.rng), false),
-                (Posted::OnItsWay(delays, is_lost), None) => (delays, is_lost),
+                (Posted::InTransit(..), Some(conditions)) => (conditions.delays(sent.is_answer, &mut self.rng), false),
+                (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
             };
             if is_lost {
                 self.report.effects[Effect::LostMessage] += 1;
-                tell!(self, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&outgone.frame));
+                tell!(self, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&sent.frame));
             }
             self.report.effects[Effect::DuplicatedMessage] += u64::from(delays[1].is_some());
-            let connection = self.network.connection(node, to, outgone.purpose);
+            let connection = self.network.connection(node, to, sent.purpose);
             if delays == [None, None] && self.conditions.is_some() {
-                connection.never_arrives(outgone.frame.len() as u64);
+                connection.never_arrives(sent.frame.len() as u64);
             }
             let (Some(to_incarnation), number) = (connection.up, connection.number) else { continue };
-            let parcel = Parcel {
+            let packet = Packet {
                 from: node,
                 from_incarnation,
                 to,
                 to_incarnation,
-                purpose: outgone.purpose,
+                purpose: sent.purpose,
                 number,
                 is_old: false,
-                frame: outgone.frame,
+                frame: sent.frame,
             };
-            self.network.keep(&parcel);
+            self.network.keep(&packet);
             if let [Some(delay_us), None] = delays {
-                self.tell_progress(&parcel, delay_us);
+                self.tell_progress(&packet, delay_us);
             }
             for delay_us in delays.into_iter().flatten() {
-                self.after(delay_us, Event::Deliver { parcel: parcel.clone() });
+                self.after(delay_us, Event::Deliver { packet: packet.clone() });
             }
         }
         for (client, request_id, reply) in part.replies {
@@ -83,17 +83,17 @@ impl World {
     }
 
     /// A frame that is long for the bandwidth of its link arrives in parts, and both sides notice the progress.
-    fn tell_progress(&mut self, parcel: &Parcel, delay_us: u64) {
-        let Some(bytes_per_ms) = self.network.quality(parcel.from, parcel.to).bytes_per_ms else { return };
-        let (carried_us, every_us) = (parcel.frame.len() as u64 * 1_000 / bytes_per_ms.max(1), self.plan.ticks.heartbeat_us());
+    fn tell_progress(&mut self, packet: &Packet, delay_us: u64) {
+        let Some(bytes_per_ms) = self.network.quality(packet.from, packet.to).bytes_per_ms else { return };
+        let (carried_us, every_us) = (packet.frame.len() as u64 * 1_000 / bytes_per_ms.max(1), self.plan.ticks.heartbeat_us());
         for part in 1..=carried_us.min(delay_us) / every_us {
-            self.after(delay_us - part * every_us, Event::Progress { parcel: parcel.clone() });
+            self.after(delay_us - part * every_us, Event::Progress { packet: packet.clone() });
         }
     }
 
     /// Part of a frame has arrived.
-    pub(crate) fn progress(&mut self, parcel: &Parcel) {
-        let Parcel { from, from_incarnation, to, to_incarnation, purpose, number, .. } = *parcel;
+    pub(crate) fn progress(&mut self, packet: &Packet) {
+        let Packet { from, from_incarnation, to, to_incarnation, purpose, number, .. } = *packet;
         let is_alive =
             |world: &World, node: usize, incarnation| world.hosts[node].incarnation == incarnation && world.hosts[node].process.is_some();
         let is_read = self.network.connection(from, to, purpose).accepted == Some(number) && self.network.is_open_both_ways(from, to);
@@ -110,30 +110,30 @@ impl World {
         Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(from, to, purpose).link.heard(now));
         for (node, peer) in [(to, from), (from, to)] {
             let peer = self.hosts[peer].identity.node;
-            self.hand_in(node, |node| node.peer_progress(peer, purpose));
+            self.pass_input(node, |node| node.peer_progress(peer, purpose));
         }
     }
 
-    pub(crate) fn deliver(&mut self, parcel: Parcel) {
-        let (from, to) = (parcel.from, parcel.to);
+    pub(crate) fn deliver(&mut self, packet: Packet) {
+        let (from, to) = (packet.from, packet.to);
         if self.is_paused(to) {
-            return self.hosts[to].inbox.push(Event::Deliver { parcel });
+            return self.hosts[to].inbox.push(Event::Deliver { packet });
         }
         let incarnation = self.hosts[to].incarnation;
-        let arrived = match self.network.arrived(&parcel, incarnation) {
+        let arrived = match self.network.arrived(&packet, incarnation) {
             // The sender's disk was wiped or lost since: its promises do not count any more, and its hello would be refused.
-            Arrived::Read if parcel.from_incarnation < self.hosts[from].first_incarnation_on_disk => Arrived::TooLate,
+            Arrived::Read if packet.from_incarnation < self.hosts[from].first_incarnation_on_disk => Arrived::TooLate,
             // It was sent to the member that had the place of this one before.
-            Arrived::Read if parcel.to_incarnation < self.hosts[to].first_incarnation_on_disk => Arrived::TooLate,
+            Arrived::Read if packet.to_incarnation < self.hosts[to].first_incarnation_on_disk => Arrived::TooLate,
             arrived => arrived,
         };
         match arrived {
             Arrived::Cut => self.report.effects[Effect::BlockedMessage] += 1,
             Arrived::TooLate => self.report.effects[Effect::LateMessage] += 1,
             Arrived::Read => {
-                self.report.effects[Effect::ReplayedMessage] += u64::from(parcel.is_old);
-                self.trace.bytes(&parcel.frame);
-                self.read_frame(from, to, &parcel.frame);
+                self.report.effects[Effect::ReplayedMessage] += u64::from(packet.is_old);
+                self.trace.bytes(&packet.frame);
+                self.read_frame(from, to, &packet.frame);
             }
         }
     }
@@ -144,16 +144,16 @@ impl World {
         let frame = received.next().expect("a good frame").expect("a whole frame");
         let frame = wire::peer::decode_peer(frame).expect("what a node sent");
         if !(self.loses)(from, to, &frame) {
-            tell!(self, "n{} -> n{} {}", from + 1, to + 1, Said(&frame));
+            tell!(self, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
             let from = self.hosts[from].identity.node;
             let now_us = self.hosts[to].clock.micros(self.now_us);
-            self.hand_in(to, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));
+            self.pass_input(to, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));
         }
         self.received = received;
     }
 
     /// Cuts have ended: schedules the arrival of the messages that waited.
-    pub(crate) fn mended(&mut self) {
+    pub(crate) fn cuts_healed(&mut self) {
         let node_count = self.hosts.len();
         for (from, to) in (0..node_count).flat_map(|from| (0..node_count).map(move |to| (from, to))) {
             if let Some(delay_us) = self.network.resumes_in_us(from, to) {
@@ -164,8 +164,8 @@ impl World {
 
     /// The messages that waited for the end of a cut arrive, in order.
     pub(crate) fn resume_link(&mut self, from: usize, to: usize) {
-        for parcel in self.network.take_stalled(from, to) {
-            self.deliver(parcel);
+        for packet in self.network.take_stalled(from, to) {
+            self.deliver(packet);
         }
     }
 }

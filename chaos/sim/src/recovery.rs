@@ -46,7 +46,7 @@ impl World {
         }
         self.after(0, Event::FindUnreached);
         self.hasten_messages(self.now_us + LinkQuality::GOOD.jitter_us);
-        self.mended();
+        self.cuts_healed();
         self.call_after_faults();
     }
 
@@ -59,7 +59,7 @@ impl World {
             self.calm_node(node);
         }
         self.hasten_messages(self.now_us + LinkQuality::GOOD.jitter_us);
-        self.mended();
+        self.cuts_healed();
         if self.report.effects[Effect::AddressChanged] > 0 {
             self.restart_clerks(); // some may know only addresses that no machine has any more
         }

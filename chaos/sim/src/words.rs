@@ -27,13 +27,13 @@ pub(crate) fn on_its_way(mut bytes: &[u8]) -> String {
         bytes = rest;
     }
     let frame = received.next().expect("a good frame").expect("a whole frame");
-    Said(&wire::peer::decode_peer(frame).expect("what a node sent")).to_string()
+    ShowFrame(&wire::peer::decode_peer(frame).expect("what a node sent")).to_string()
 }
 
 /// A message between nodes.
-pub(crate) struct Said<'a>(pub(crate) &'a PeerFrame<'a>);
+pub(crate) struct ShowFrame<'a>(pub(crate) &'a PeerFrame<'a>);
 
-impl fmt::Display for Said<'_> {
+impl fmt::Display for ShowFrame<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             PeerFrame::Raft { message, .. } => message.fmt(f),

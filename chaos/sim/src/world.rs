@@ -120,7 +120,7 @@ impl World {
     pub(crate) fn hasten_messages(&mut self, at_us: u64) {
         self.network.hasten(at_us);
         self.events.hasten(at_us, |event| match event {
-            Event::Deliver { parcel } | Event::Progress { parcel } => self.network.is_calm_between(parcel.from, parcel.to),
+            Event::Deliver { packet } | Event::Progress { packet } => self.network.is_calm_between(packet.from, packet.to),
             _ => false,
         });
     }
@@ -145,16 +145,16 @@ impl World {
         match event {
             Event::Tick { node, incarnation } => self.tick(node, incarnation),
             Event::Wake { node, incarnation } => self.wake(node, incarnation),
-            Event::Deliver { parcel } => self.deliver(parcel),
+            Event::Deliver { packet } => self.deliver(packet),
             Event::Resume { from, to } => self.resume_link(from, to),
             Event::Dialled(dial) => self.dialled(dial),
             Event::Greets { dial, to_incarnation } => self.greets(dial, to_incarnation),
             Event::Ended { node, incarnation, gone, to_incarnation } => self.ended(node, incarnation, gone, to_incarnation),
-            Event::Progress { parcel } => self.progress(&parcel),
+            Event::Progress { packet } => self.progress(&packet),
             Event::GreetSeed { node, incarnation } => self.greet_seed(node, incarnation),
             Event::FindUnreached => self.connect_unreached(),
             Event::Install { node, level, down_us } => self.install(node, level, down_us),
-            Event::ShutOut { node, peer } => self.shut_out(node, peer),
+            Event::ClosePeer { node, peer } => self.close_peer(node, peer),
             Event::GreetAgain { node, peer } => {
                 let _ = (self.reset(node, peer), self.reset(peer, node));
             }

@@ -43,7 +43,7 @@ pub(crate) struct Announcements {
     /// Why a peer refuses this node, since it has last accepted it.
     pub(crate) refused: Option<String>,
     /// The known addresses are due to be sent to all peers.
-    has_news: bool,
+    has_new_addresses: bool,
     ticks_since_news: u32,
 }
 
@@ -66,7 +66,7 @@ impl Announcements {
             in_log: BTreeMap::new(),
             moved: BTreeMap::new(),
             refused: None,
-            has_news: false,
+            has_new_addresses: false,
             ticks_since_news: 0,
         }
     }
@@ -124,17 +124,17 @@ impl Announcements {
             let greeted: Vec<(NodeId, Location)> = self.heard.iter().map(|(node, hello)| (*node, Location::of(hello))).collect();
             greeted.into_iter().for_each(|(node, location)| self.moved(members, node, location));
             self.forget_logged(members);
-            self.has_news = !has_leader || !self.moved.is_empty();
+            self.has_new_addresses = !has_leader || !self.moved.is_empty();
         }
     }
 
-    pub(crate) fn has_news(&self) -> bool {
-        self.has_news
+    pub(crate) fn has_new_addresses(&self) -> bool {
+        self.has_new_addresses
     }
 
     /// Tells each peer where the other members are.
-    pub(crate) fn send_news(&mut self, members: &Members, outbox: &mut impl Outbox) {
-        if !std::mem::take(&mut self.has_news) {
+    pub(crate) fn send_new_addresses(&mut self, members: &Members, outbox: &mut impl Outbox) {
+        if !std::mem::take(&mut self.has_new_addresses) {
             return;
         }
         for (node, Location { disk_id, start_number, peer_addr }) in self.locations(members) {
@@ -474,13 +474,13 @@ mod tests {
         let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
         (1..=3).for_each(|id| members.announce(announce(id, 10 + u128::from(id))));
         announcements.tick(&members, 9, 9, true);
-        assert!(!announcements.has_news(), "the leader brings the logs up to date");
+        assert!(!announcements.has_new_addresses(), "the leader brings the logs up to date");
         announcements.tick(&members, 9, 9, false);
-        assert!(announcements.has_news(), "without a leader a log may stay behind");
-        announcements.has_news = false;
+        assert!(announcements.has_new_addresses(), "without a leader a log may stay behind");
+        announcements.has_new_addresses = false;
         announcements.moved(&members, NodeId(3), at(13, 4, "h3:7217"));
         announcements.tick(&members, 9, 9, true);
-        assert!(announcements.has_news(), "the leader may have another address in its log");
+        assert!(announcements.has_new_addresses(), "the leader may have another address in its log");
         let told = announcements.locations(&members);
         assert_eq!(told.into_iter().collect::<Vec<_>>(), [(NodeId(2), at(12, 1, "h2:7217")), (NodeId(3), at(13, 4, "h3:7217"))]);
     }

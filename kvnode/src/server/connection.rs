@@ -127,7 +127,7 @@ pub(crate) enum CloseReason {
 }
 
 impl CloseReason {
-    /// The same for the link.
+    /// The reason as `Link` sees it.
     pub(crate) fn disconnect(&self) -> Disconnect {
         match self {
             CloseReason::Stream(StreamEnd::Error(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {

@@ -201,7 +201,7 @@ impl Server {
         None
     }
 
-    /// Logs and counts why a connection was closed: once per reason, address and `REFUSAL_REPEATED`, since most who are refused try again.
+    /// Logs and counts why a connection was closed: once per reason, address and `REFUSAL_REPEATED`, since most refused clients retry.
     pub(super) fn log_closed(&mut self, remote: SocketAddr, reason: &CloseReason, now: Instant) {
         self.refused_count += 1;
         let line = format!("{}: {reason}", remote.ip());

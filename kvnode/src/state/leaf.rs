@@ -1,6 +1,6 @@
 //! A leaf of the map: adjacent keys with their values, in one piece of memory. A key costs 28 bytes here besides its own bytes and its value.
 //!
-//! The records stand in the order of their keys, without gaps. They are never saved or sent, so their format may change at any time.
+//! The records are sorted by key, without gaps. They are never saved or sent, so their format may change at any time.
 //!
 //! | size   | field                                           |
 //! |-------:|-------------------------------------------------|
