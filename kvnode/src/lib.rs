@@ -19,6 +19,7 @@ mod replica; // one member of a Raft group
 mod requests; // requests of clients, pending and answered
 mod state; // the replicated state
 mod status; // the reply to a status request
+pub mod turn; // one turn of the event loop
 
 // The program.
 mod address; // HOST:PORT

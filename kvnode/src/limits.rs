@@ -62,6 +62,8 @@ pub struct Bounds {
     pub history_bytes_max: usize,
     /// Bytes of a snapshot in one message.
     pub chunk_bytes_max: usize,
+    /// Keys of a prefix that are deleted in one slice.
+    pub deleted_keys_max: usize,
 }
 
 impl Default for Bounds {
@@ -73,6 +75,7 @@ impl Default for Bounds {
             view_bytes_max: VIEW_BYTES_MAX,
             history_bytes_max: HISTORY_BYTES_MAX,
             chunk_bytes_max: SNAPSHOT_CHUNK_LEN_MAX,
+            deleted_keys_max: DELETED_PER_TURN,
         }
     }
 }

@@ -4,7 +4,7 @@
 use data::{Disk, Recovered, SnapshotInfo, Store};
 use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::command::{ClusterLevel, Member};
-use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
+use wire::hello::{Invitation, PeerHello, Purpose, Refused, RefusedReason, Welcome};
 
 use crate::config::NodeConfig;
 use crate::counters::{Counters, Election};
@@ -74,9 +74,8 @@ impl<D: Disk> Node<D> {
 
     // Inputs.
 
-    /// Whether the node stood still for longer than a heartbeat interval. Then all received messages are passed in before time passes, and no
-    /// peer counts as silent.
-    pub fn is_gap(&self, ticks: u32) -> bool {
+    /// Whether the process has been paused for longer than a heartbeat interval.
+    pub(crate) fn is_gap(&self, ticks: u32) -> bool {
         ticks > self.replica.config.heartbeat_ticks
     }
 
@@ -97,14 +96,14 @@ impl<D: Disk> Node<D> {
         self.answer_late_writes();
     }
 
-    /// Less than a tick may have passed. Call it before each turn.
-    pub fn pass_time(&mut self, now_us: u64) {
+    /// Less than a tick may have passed.
+    pub(crate) fn pass_time(&mut self, now_us: u64) {
         self.replica.pass_time(now_us);
     }
 
-    /// When to call `pass_time` at the latest, if that is before the next tick.
-    pub fn wakes_at_us(&self) -> Option<u64> {
-        self.replica.tell_commit_at_us
+    /// When the next turn is due at the latest, apart from ticks. The time may be in the past.
+    pub fn next_turn_us(&self) -> Option<u64> {
+        if self.has_work() { Some(0) } else { self.replica.tell_commit_at_us }
     }
 
     /// Refuses clients and nodes of another cluster, also those of the one that was lost before `kvnode recover` made this one.
@@ -129,6 +128,13 @@ impl<D: Disk> Node<D> {
             return Err(Refused { reason: RefusedReason::WrongVersion, message });
         }
         self.replica.greeted(&self.state.members, hello)
+    }
+
+    /// A connection that this node has dialled is closed, or could not be opened. Appends in flight on it may be lost.
+    pub fn link_closed(&mut self, peer: NodeId, purpose: Purpose) {
+        if purpose == Purpose::Entries {
+            self.peer_unreachable(peer);
+        }
     }
 
     /// A peer refuses this node. If that is because of its certificate, it is a member all the same.

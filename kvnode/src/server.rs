@@ -1,6 +1,5 @@
-//! The event loop around the node: one thread, one poll. A turn reads the peers, counts the ticks that have passed, drives the node until it has no
-//! work left, and sends. Then it reads the clients, drives the node again, and sends. There are no locks and no queues between threads; the loop blocks
-//! only in the poll and in the sync of the log. Name lookups run on a thread of their own.
+//! The event loop around the node: one thread, one poll. `crate::turn` has the order of a turn, `environment` its steps on sockets. There are no locks
+//! and no queues between threads; the loop blocks only in the poll and in the sync of the log. Name lookups run on a thread of their own.
 
 mod accepting; // new connections, and the limit of their number
 mod certificates; // TLS
@@ -8,6 +7,7 @@ mod clients; // reading requests, closing slow clients
 pub mod clock; // time as ticks
 mod connection; // the state of one connection
 mod credentials; // how clients show who they are
+mod environment; // the steps of a turn
 mod error_limits; // blocks addresses with many errors
 mod gathering; // waiting for more writes before a sync
 mod greeting; // the first frame, in both directions
@@ -59,7 +59,7 @@ use error_limits::ErrorLimits;
 use greeting_slots::GreetingSlots;
 pub(crate) use http::response::Response;
 use idle::IdleConnections;
-use limits::{DESCRIPTORS_MIN, GAP_PASSES_MAX, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max};
+use limits::{DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max};
 use link::{Disconnect, LinkTimeouts, PeerEvent};
 use links::{ConnectionAction, Destination, Links};
 pub(crate) use listener::Listener;
@@ -67,7 +67,7 @@ use network::{Network, client_id, key};
 use rate_limited_log::RateLimitedLog;
 use resolver::Resolver;
 use seeds::Seeds;
-use slow_turns::{SlowTurns, Step, Turn};
+use slow_turns::SlowTurns;
 use stream::{Stream, StreamEnd};
 use work_queues::work_for;
 
@@ -224,10 +224,7 @@ impl Server {
             invited_by: None,
         };
         // Apply the committed part of the log before serving: it holds the members' disk ids.
-        server.drive(Instant::now())?;
-        while server.node.state().is_partial() {
-            server.drive(Instant::now())?;
-        }
+        server.finish_work()?;
         Ok(server)
     }
 
@@ -262,54 +259,12 @@ impl Server {
         Ok(())
     }
 
-    fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Failure> {
-        let has_work = self.network.has_work() || self.has_more_to_accept || self.node.has_work();
-        let wait = if has_work { Duration::ZERO } else { self.until_next_turn(Instant::now()) };
-        self.take_events(events, wait)?;
-        let now = Instant::now();
-        let mut turn = Turn::begin(now);
-        self.node.pass_time(self.clock.micros(now));
-        self.network.set_now(now);
-        self.request_bytes = 0;
-        // Peers first: their messages and the ticks decide who leads, however busy the clients are.
-        self.read_ready(ListenerKind::Peer, now);
-        let ticks = self.clock.due(now);
-        if ticks > 0 {
-            self.tick(ticks, events, now)?;
-        }
-        turn.end_step(Step::Peers);
-        // Replies to what is committed now must not wait for the sync of new requests.
-        self.drive_and_send(&mut turn, now)?;
-        self.accept(now);
-        self.read_ready(ListenerKind::Client, now);
-        self.gather(events, now)?;
-        turn.end_step(Step::Clients);
-        self.drive_and_send(&mut turn, now)?;
-        self.close_ended(now);
-        self.resume_replies();
-        self.serve_links(now);
-        turn.end_step(Step::Send);
-        self.node.maintain().map_err(|error| fatal(&error))?;
-        self.log.flush();
-        turn.end_step(Step::Files);
-        self.slow_turns.add(turn);
-        Ok(self.signalled)
-    }
-
-    fn drive_and_send(&mut self, turn: &mut Turn, now: Instant) -> Result<(), Failure> {
-        let synced_us = self.node.counters.syncs.sum();
-        self.drive(now)?;
-        turn.add(Step::Sync, Duration::from_micros(self.node.counters.syncs.sum() - synced_us));
-        turn.end_step(Step::Apply);
-        self.network.flush_all();
-        turn.end_step(Step::Send);
-        Ok(())
-    }
-
     fn until_next_turn(&self, now: Instant) -> Duration {
-        let until_tick = self.clock.wait(now);
-        let woken = self.node.wakes_at_us().map(|at_us| Duration::from_micros(at_us.saturating_sub(self.clock.micros(now))));
-        woken.map_or(until_tick, |woken| woken.min(until_tick))
+        if self.network.has_work() || self.has_more_to_accept {
+            return Duration::ZERO;
+        }
+        let until_due = self.node.next_turn_us().map(|at_us| Duration::from_micros(at_us.saturating_sub(self.clock.micros(now))));
+        self.clock.wait(now).min(until_due.unwrap_or(Duration::MAX))
     }
 
     fn take_events(&mut self, events: &mut Events, wait: Duration) -> Result<(), Failure> {
@@ -456,23 +411,9 @@ impl Server {
         }
     }
 
-    fn tick(&mut self, ticks: u32, events: &mut Events, now: Instant) -> Result<(), Failure> {
-        // After a gap (a pause, a slow sync), read everything that peers have sent before counting the ticks. Otherwise an unread heartbeat could
-        // cause an election.
-        let mut now = now;
-        if self.node.is_gap(ticks) {
-            for _ in 0..GAP_PASSES_MAX {
-                self.take_events(events, Duration::ZERO)?;
-                if self.network.queues(ListenerKind::Peer).ready.is_empty() {
-                    break;
-                }
-                now = Instant::now();
-                self.read_ready(ListenerKind::Peer, now);
-            }
-            self.links.reset_silence(now);
-        }
+    /// The timers of the server itself. Call it after a tick.
+    fn run_timers(&mut self, now: Instant) {
         self.watchdog.ping(now);
-        self.node.tick(ticks, self.clock.micros(now));
         self.node.count_peer_bytes(std::mem::take(&mut self.network.peer_bytes));
         if self.seeds.take_answers(|hello| self.node.greeted(hello)) {
             self.update_members(now);
@@ -485,16 +426,10 @@ impl Server {
             self.close_timed_out(now);
             self.update_members(now);
         }
-        Ok(())
     }
 
-    fn drive(&mut self, now: Instant) -> Result<(), Failure> {
-        while self.node.has_work() {
-            self.node.drive(&mut self.network).map_err(|error| fatal(&error))?;
-            if self.node.state().is_partial() {
-                break; // a large deletion goes on after the next messages
-            }
-        }
+    /// Reacts to what `Node::drive` has found.
+    fn handle_node_events(&mut self, now: Instant) {
         while let Some(peer) = self.network.overflowed.pop_first() {
             self.node.peer_unreachable(peer);
         }
@@ -508,7 +443,6 @@ impl Server {
             self.log_events(&events);
             self.update_members(now);
         }
-        Ok(())
     }
 
     fn update_members(&mut self, now: Instant) {
@@ -614,9 +548,7 @@ impl Server {
         // Only dialled connections have a link to update.
         if let ConnectionState::Dialled { peer, purpose, .. } = connection.state {
             let event = self.links.ended(peer, purpose, Some(key), &reason, now);
-            if purpose == Purpose::Entries {
-                self.node.peer_unreachable(peer);
-            }
+            self.node.link_closed(peer, purpose);
             self.handle_peer_event(peer, event);
         }
     }
@@ -640,8 +572,8 @@ impl Server {
     /// Stops cleanly. Everything promised is on disk already; sealing the log tells the next start so.
     fn stop(mut self) -> Result<(), Failure> {
         notify::stopping();
-        self.drive(Instant::now())?;
-        self.node.seal().map_err(|error| fatal(&error))?;
+        self.finish_work()?;
+        self.node.seal()?;
         let start = Instant::now();
         let mut events = Events::with_capacity(POLL_EVENTS_MAX);
         loop {
@@ -666,6 +598,12 @@ fn watch(poll: &Poll, listeners: &mut [Listener], signals: &Signals) -> io::Resu
     }
     poll.registry().register(&mut SourceFd(&signals.raw_fd()), SIGNALS, Interest::READABLE)?;
     poll.registry().try_clone()
+}
+
+impl From<NodeError> for Failure {
+    fn from(error: NodeError) -> Failure {
+        fatal(&error)
+    }
 }
 
 /// The exit code and message for an error that stops the node.

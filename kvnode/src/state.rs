@@ -41,6 +41,7 @@ pub struct State {
     pub(crate) position: SnapshotMeta,
     /// The next entry is applied in part: it has deleted this many keys.
     deleted: Option<u64>,
+    deleted_keys_max: usize,
     /// Keys of a replaced state, to be freed.
     retired: Option<Keyspace>,
 }
@@ -55,6 +56,7 @@ impl Default for State {
             level: ClusterLevel::first(),
             position: SnapshotMeta::default(),
             deleted: None,
+            deleted_keys_max: DELETED_PER_TURN,
             retired: None,
         }
     }
@@ -114,7 +116,12 @@ impl State {
 
     /// With these limits. The history of its keys begins here.
     pub(crate) fn bounded(self, bounds: Bounds) -> State {
-        State { keyspace: self.keyspace.bounded(self.position.last.index, bounds), sessions: self.sessions.bounded(bounds), ..self }
+        State {
+            keyspace: self.keyspace.bounded(self.position.last.index, bounds),
+            sessions: self.sessions.bounded(bounds),
+            deleted_keys_max: bounds.deleted_keys_max,
+            ..self
+        }
     }
 
     /// Replaces this state with that of a snapshot. The old keys are freed gradually by `free_some`. Views of the old state are closed.
@@ -206,9 +213,9 @@ impl State {
 
     /// Deletes some keys. Returns how many there were once none is left.
     fn delete_some(&mut self, prefix: &[u8]) -> Option<u64> {
-        let count = self.keyspace.delete_some(self.position.last.index.next(), prefix, DELETED_PER_TURN);
+        let count = self.keyspace.delete_some(self.position.last.index.next(), prefix, self.deleted_keys_max);
         let deleted = self.deleted.take().unwrap_or(0) + count as u64;
-        if count == DELETED_PER_TURN {
+        if count == self.deleted_keys_max {
             self.deleted = Some(deleted);
             return None;
         }

@@ -76,7 +76,7 @@ impl Checker {
         let (at, digest) = node.state().digest();
         let applied_before = before.as_ref().map_or(Index(0), |before| before.applied_index);
         must!(applied_before <= at.index, "applied entries stay applied", "{id} has applied {at} after {applied_before}");
-        if applied_before < at.index {
+        if applied_before < at.index && !node.state().is_partial() {
             self.reaches(id, at, digest);
         }
         let is_cut = before.is_some_and(|before| log.base().index <= before.last.index && !log.holds(before.last));

@@ -44,7 +44,12 @@ impl Clock {
     pub(crate) fn until_tick_us(&self, now_us: u64) -> u64 {
         let wait = self.ticks.wait(self.instant(now_us));
         let due_us = self.micros(now_us) + u64::try_from(wait.as_micros()).expect("ticks are short");
-        (self.started_us + (due_us * 1_000).div_ceil(self.rate_permille)).saturating_sub(now_us)
+        self.true_us(due_us).saturating_sub(now_us)
+    }
+
+    /// The true time at which this clock shows `own_us`.
+    pub(crate) fn true_us(&self, own_us: u64) -> u64 {
+        self.started_us + (own_us * 1_000).div_ceil(self.rate_permille)
     }
 }
 

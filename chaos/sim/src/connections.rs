@@ -11,6 +11,7 @@ use wire::limits::FRAME_BODY_LEN_MAX;
 use crate::addresses::Address;
 use crate::cluster::NOBODY;
 use crate::connection::{Connection, Input, Pipe};
+use crate::environment::Source;
 use crate::event::{Event, Wire};
 use crate::trace::tell;
 use crate::words::{ShowReply, ShowRequest};
@@ -200,7 +201,7 @@ impl World {
                 let id = self.hosts[node].identity.node;
                 self.checker.asked(id, ClientId(number), request_id, &request);
                 let now_us = self.hosts[node].clock.micros(self.now_us);
-                self.pass_input(node, |node| {
+                self.pass_input(node, Source::Client, |node| {
                     let asked = node.client_frame(ClientId(number), frame, now_us, &mut Vec::new());
                     assert_eq!(asked, Ok(kvnode::FrameOutcome::Pending), "what a clerk asks is known");
                 });
@@ -238,7 +239,7 @@ impl World {
         let Some(connection) = self.clerks.connections.get(number) else { return };
         let (node, incarnation) = (connection.node, connection.incarnation);
         if incarnation > 0 && self.hosts[node].incarnation == incarnation && !self.is_paused(node) {
-            self.with_node(node, |node| node.client_gone(ClientId(number)));
+            self.with_node(node, Source::Client, |node| node.client_gone(ClientId(number)));
         }
         self.end_connection(number, "reset on its way");
     }
@@ -297,7 +298,7 @@ impl World {
         }
         self.clerks.connections.remove(number);
         if self.hosts[node].incarnation == incarnation {
-            self.pass_input(node, |node| node.client_gone(ClientId(number)));
+            self.pass_input(node, Source::Client, |node| node.client_gone(ClientId(number)));
         }
     }
 }

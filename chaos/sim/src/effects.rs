@@ -40,6 +40,8 @@ effects! {
     Paused = "paused",
     /// The time between two turns was longer than a heartbeat interval.
     LongGap = "long-gap",
+    /// A turn ended in the middle of a deletion of many keys.
+    HalfApplied = "half-applied",
     /// A tick was handled late.
     LateTick = "late-tick",
     /// Links were cut.

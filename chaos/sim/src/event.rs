@@ -11,6 +11,11 @@ pub(crate) enum Event {
         node: usize,
         incarnation: u64,
     },
+    /// A node has asked for a turn before its next tick.
+    TurnDue {
+        node: usize,
+        incarnation: u64,
+    },
     /// The end of a pause, or of a sync that the process waited for.
     Wake {
         node: usize,

@@ -42,6 +42,8 @@ pub(crate) struct Host {
     pub(crate) inbox: Vec<Event>,
     /// A tick was due during the pause.
     pub(crate) tick_postponed: bool,
+    /// The time of the next `Event::TurnDue`.
+    pub(crate) turn_at_us: Option<u64>,
     /// Ticks are late: until when, and by how much at most.
     pub(crate) late: (u64, u64),
     /// New connections from peers are refused until then.
@@ -115,6 +117,7 @@ impl Host {
             paused_until_us: 0,
             inbox: Vec::new(),
             tick_postponed: false,
+            turn_at_us: None,
             late: (0, 0),
             refuses_until_us: 0,
             planned_death: None,

@@ -7,6 +7,7 @@ use wire::RefusedReason;
 
 use crate::disk::Process;
 use crate::effects::Effect;
+use crate::environment::{Simulated, Source, TurnKind};
 use crate::event::{Death, Event};
 use crate::failure::{FailureKind, broken};
 use crate::host::Host;
@@ -16,6 +17,8 @@ use crate::world::World;
 
 /// The downtime of a node that gets another program.
 const RESTART_US: u64 = 100_000;
+/// The duration of a turn after which work is left.
+const TURN_US: u64 = 500;
 
 impl World {
     pub(crate) fn start(&mut self, node: usize) {
@@ -35,7 +38,7 @@ impl World {
         host.clock.start(now_us, ticks.tick_us);
         (host.paused_until_us, host.planned_death, host.tick_postponed) = (0, None, false);
         (host.syncing, host.overtaken, host.inputs, host.waits_for_room) = (false, false, 0, false);
-        host.after_sync = None;
+        (host.after_sync, host.turn_at_us) = (None, None);
         host.disk.hold_syncs(host.disk_plan.takes_time());
         if let Some(steps) = host.crash_loop.0.pop_front() {
             host.disk.stop_after(steps);
@@ -73,7 +76,7 @@ impl World {
         let (id, incarnation) = (host.identity.node, host.incarnation);
         self.checker_of(node).restarted(id);
         tell!(self, "n{} starts, incarnation {incarnation}", node + 1);
-        self.with_node(node, |_| ());
+        self.turn(node, TurnKind::Start);
         self.next_tick(node, incarnation);
         self.start_links(node);
         if self.hosts[node].seed.is_some() {
@@ -185,7 +188,7 @@ impl World {
         self.waking = Some(node);
         inbox.into_iter().for_each(|event| self.handle(event));
         self.waking = None;
-        self.with_node(node, |_| ());
+        self.turn(node, TurnKind::Timer);
         self.serve_links(node);
         if std::mem::take(&mut self.hosts[node].tick_postponed) {
             self.next_tick(node, incarnation);
@@ -200,7 +203,7 @@ impl World {
             self.hosts[node].tick_postponed = true;
             return;
         }
-        self.turn(node, true, None::<fn(&mut Process)>);
+        self.turn(node, TurnKind::Timer);
         self.serve_links(node);
         self.next_tick(node, incarnation);
     }
@@ -221,10 +224,10 @@ impl World {
     // Turns.
 
     /// Passes an input to a running node, and drives the node now or with a later input: a turn of the real loop reads all that has arrived.
-    pub(crate) fn pass_input(&mut self, node: usize, input: impl FnOnce(&mut Process)) {
+    pub(crate) fn pass_input(&mut self, node: usize, source: Source, input: impl FnOnce(&mut Process)) {
         let host = &mut self.hosts[node];
         if self.waking != Some(node) && host.paused_until_us <= self.now_us && host.rng.u32(0..3) > 0 {
-            return self.with_node(node, input);
+            return self.with_node(node, source, input);
         }
         if let Some(running) = &mut host.process {
             input(running);
@@ -232,28 +235,26 @@ impl World {
         }
     }
 
-    /// Passes an input to a running node, counts the ticks that have passed, drives the node until it has no work left, and checks it.
-    pub(crate) fn with_node(&mut self, node: usize, input: impl FnOnce(&mut Process)) {
-        self.turn(node, true, Some(input));
+    /// Runs a turn of a node with this input.
+    pub(crate) fn with_node(&mut self, node: usize, source: Source, input: impl FnOnce(&mut Process)) {
+        let mut input = Some(input);
+        self.turn(node, TurnKind::Input(source, &mut |process| input.take().into_iter().for_each(|input| input(process))));
     }
 
-    /// The same, perhaps without an input. If the node has no work and is unchanged, nothing else is done.
-    fn turn(&mut self, node: usize, time_passes: bool, input: Option<impl FnOnce(&mut Process)>) {
+    /// The node has asked for a turn at this time.
+    pub(crate) fn turn_due(&mut self, node: usize, incarnation: u64) {
+        let host = &mut self.hosts[node];
+        if host.incarnation == incarnation {
+            host.turn_at_us.take_if(|at_us| *at_us <= self.now_us);
+            self.turn(node, TurnKind::Timer);
+        }
+    }
+
+    /// Runs a turn of a node, checks the node, and sends its messages.
+    fn turn(&mut self, node: usize, kind: TurnKind<'_>) {
         let now_us = self.now_us;
-        let Host {
-            identity,
-            is_former,
-            process,
-            disk,
-            clock,
-            inputs,
-            overtaken,
-            syncing,
-            waits_for_room,
-            paused_until_us,
-            planned_death,
-            ..
-        } = &mut self.hosts[node];
+        let host = &mut self.hosts[node];
+        let Host { identity, is_former, process, disk, clock, waits_for_room, planned_death, .. } = host;
         let Some(running) = process else { return };
         if let Some((steps, down_us)) =
             self.triggers.in_install.pop_if(|_| planned_death.is_none() && running.store().incoming_len().is_some())
@@ -261,62 +262,47 @@ impl World {
             *planned_death = Some((Death::Power, down_us));
             disk.stop_behind_rename(steps);
         }
-        if *paused_until_us > now_us {
+        if host.paused_until_us > now_us {
             // The process has begun to wait for its disk at this same instant.
-            *inputs += u64::from(input.is_some());
-            input.into_iter().for_each(|input| input(running));
+            if let TurnKind::Input(_, input) = kind {
+                host.inputs += 1;
+                input(running);
+            }
             return;
         }
         let (checker, ledger) = match &mut self.former {
             Some(former) if *is_former => (&mut former.checker, &mut former.ledger),
             _ => (&mut self.checker, &mut self.clerks.ledger),
         };
-        let had_inputs = std::mem::take(inputs) > 0;
+        let had_inputs = std::mem::take(&mut host.inputs) > 0;
         self.report.batches += u64::from(had_inputs);
-        let has_input = had_inputs || input.is_some();
-        input.into_iter().for_each(|input| input(running));
-        let mut driven = Ok(());
-        let ticks = if time_passes { clock.take_ticks(now_us) } else { 0 };
-        if ticks > 0 {
-            if running.is_gap(ticks) {
-                self.report.effects[Effect::LongGap] += 1;
-                self.network.reset_silence(node, clock.instant(now_us));
-            }
-            running.tick(ticks, clock.micros(now_us));
-        }
-        // As in the real loop, a turn without work calls neither `drive` nor `maintain`.
-        let mut has_work = running.has_work() || disk.sync_is_finished();
-        if !has_input && !has_work && !running.needs_maintenance() && checker.is_as_it_was(running) {
-            return self.trace.look(now_us, node, running);
-        }
         let applied_before = ledger.last_index();
-        let mut outgoing = Outgoing::new(identity.node, disk, ledger, &mut self.sent);
-        let mut truncations = 0;
-        while driven.is_ok() {
-            let led = running.raft().is_leader().then(|| running.raft().term());
-            if has_work {
-                driven = running.drive(&mut outgoing);
-            }
-            // Also checked if the process ends now: its messages have left already.
-            truncations += u64::from(checker.look(running, disk));
-            if driven.is_err() {
-                break;
-            }
-            // Only a slow sync or a full disk can make a leader step down here: messages and ticks were handled before.
-            self.report.resignations += u64::from(led == Some(running.raft().term()) && !running.raft().is_leader());
-            let waited = std::mem::replace(waits_for_room, running.store().waits_for_room());
-            self.report.waiting_saves += u64::from(!waited && *waits_for_room);
-            has_work = has_work && running.has_work();
-            if !has_work {
-                driven = running.maintain();
-                break;
-            }
-        }
+        let outgoing = Outgoing::new(identity.node, disk, ledger, &mut self.sent);
+        let (network, report) = (&mut self.network, &mut self.report);
+        let has_input = had_inputs || matches!(kind, TurnKind::Input(..));
+        let mut environment = Simulated {
+            node,
+            process: running,
+            kind,
+            now_us,
+            clock,
+            disk,
+            network,
+            outgoing,
+            checker,
+            report,
+            waits_for_room,
+            truncations: 0,
+            is_unchecked: has_input,
+        };
+        let driven = environment.run();
+        let Simulated { outgoing, truncations, .. } = environment;
         let sent = outgoing.finish();
+        let turn_at_us = running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
         let holds_less = disk.take_holds_less();
         self.report.truncations += truncations;
         self.report.leader_changes = self.checker.leader_changes;
-        *overtaken |= truncations > 0 && *syncing;
+        host.overtaken |= truncations > 0 && host.syncing;
         let events = running.take_events();
         let newest = running.store().snapshot().map(|newest| newest.meta.last);
         if holds_less {
@@ -332,6 +318,11 @@ impl World {
         if newest.is_some() && host.newest_snapshot != newest {
             host.newest_snapshot = newest;
             self.report.snapshots += 1;
+        }
+        if let Some(at_us) = turn_at_us.filter(|at_us| host.turn_at_us.is_none_or(|planned_us| *at_us < planned_us)) {
+            host.turn_at_us = Some(at_us);
+            let incarnation = host.incarnation;
+            self.after(at_us - now_us, Event::TurnDue { node, incarnation });
         }
         for event in events {
             match event {
@@ -418,7 +409,7 @@ impl World {
         host.disk.set_sync_us(took_us);
         host.disk.finish_sync();
         if host.after_sync.is_none() {
-            self.with_node(node, |_| ());
+            self.turn(node, TurnKind::Timer);
             self.hosts[node].disk.set_sync_us(0);
         } else if host.paused_until_us <= self.now_us + 1 {
             self.sync_returned(node);
@@ -432,7 +423,7 @@ impl World {
         let Some(behind) = host.after_sync.take_if(|_| !host.syncing) else { return };
         let paused_until_us = std::mem::take(&mut host.paused_until_us);
         self.carry(node, behind);
-        self.turn(node, false, None::<fn(&mut Process)>);
+        self.turn(node, TurnKind::AfterSync);
         let host = &mut self.hosts[node];
         host.disk.set_sync_us(0);
         host.paused_until_us = host.paused_until_us.max(paused_until_us);

@@ -22,6 +22,7 @@ mod contents; // the contents of keys and values
 mod disk; // a disk, and which log entries would survive a power cut
 mod effects; // counts the effects of faults
 mod end; // checks at the end of a run
+mod environment; // the steps of a turn of a node
 mod event; // the events of the simulation
 mod failure; // a violated rule, as a value
 mod fault; // faults as data

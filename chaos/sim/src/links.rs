@@ -8,6 +8,7 @@ use wire::{Purpose, RefusedReason};
 
 use crate::disk::Process;
 use crate::effects::Effect;
+use crate::environment::Source;
 use crate::event::{Death, Event};
 use crate::failure::must;
 use crate::network::Dial;
@@ -175,9 +176,10 @@ impl World {
 
     fn accepts_hello(&mut self, node: usize, peer: usize, hello: &PeerHello) -> bool {
         let mut answer = Ok(());
-        self.with_node(node, |node| answer = node.greeted(hello));
+        self.with_node(node, Source::Peer, |node| answer = node.greeted(hello));
         let Err(refused) = answer else { return self.hosts[node].process.is_some() };
         tell!(self, "n{} refuses n{}: {}", node + 1, peer + 1, refused.message);
+        self.pass_input(peer, Source::Peer, |peer| peer.refused(&refused));
         // The peer wanted to reach the member that had this address before.
         if refused.reason == RefusedReason::WrongVersion {
             self.refused_as_too_old(peer, &refused.message);
@@ -209,11 +211,9 @@ impl World {
     fn closed(&mut self, node: usize, peer: usize, purpose: Purpose, end: Disconnect, event: Option<PeerEvent>) {
         let was_up = self.network.connection(node, peer, purpose).close();
         self.report.effects[Effect::SilentPeer] += u64::from(was_up && end == Disconnect::Silent);
-        if purpose == Purpose::Entries {
-            self.report.breaks += u64::from(was_up);
-            let peer = self.hosts[peer].identity.node;
-            self.pass_input(node, |node| node.peer_unreachable(peer));
-        }
+        self.report.breaks += u64::from(was_up && purpose == Purpose::Entries);
+        let member = self.hosts[peer].identity.node;
+        self.pass_input(node, Source::Peer, |node| node.link_closed(member, purpose));
         if was_up {
             tell!(self, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
         }
@@ -224,7 +224,7 @@ impl World {
         if let Some(PeerEvent::ProcessGone) = event {
             tell!(self, "n{} learns that the process of n{} is gone", node + 1, peer + 1);
             let peer = self.hosts[peer].identity.node;
-            self.pass_input(node, |node| node.leader_lost(peer));
+            self.pass_input(node, Source::Peer, |node| node.leader_lost(peer));
         }
     }
 

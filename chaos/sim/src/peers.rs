@@ -5,6 +5,7 @@ use wire::Purpose;
 use wire::frame::FrameBuffer;
 
 use crate::effects::Effect;
+use crate::environment::Source;
 use crate::event::Event;
 use crate::network::{Arrived, Packet, Posted};
 use crate::outgoing::Sent;
@@ -110,7 +111,7 @@ impl World {
         Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(from, to, purpose).link.heard(now));
         for (node, peer) in [(to, from), (from, to)] {
             let peer = self.hosts[peer].identity.node;
-            self.pass_input(node, |node| node.peer_progress(peer, purpose));
+            self.pass_input(node, Source::Peer, |node| node.peer_progress(peer, purpose));
         }
     }
 
@@ -147,7 +148,7 @@ impl World {
             tell!(self, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
             let from = self.hosts[from].identity.node;
             let now_us = self.hosts[to].clock.micros(self.now_us);
-            self.pass_input(to, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));
+            self.pass_input(to, Source::Peer, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));
         }
         self.received = received;
     }

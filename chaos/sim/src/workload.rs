@@ -111,6 +111,7 @@ impl Workload {
             view_bytes_max: if rng.u32(0..4) > 0 { rng.usize(100..2_000) } else { defaults.view_bytes_max },
             history_bytes_max: if rng.u32(0..4) > 0 { rng.usize(500..20_000) } else { defaults.history_bytes_max },
             chunk_bytes_max: if rng.u32(0..4) > 0 { rng.usize(200..4_000) } else { defaults.chunk_bytes_max },
+            deleted_keys_max: if rng.u32(0..4) > 0 { rng.usize(1..=2) } else { defaults.deleted_keys_max },
         };
         let timeouts = match rng.u32(0..32) {
             0 => Timeouts::default(),

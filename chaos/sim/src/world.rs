@@ -144,6 +144,7 @@ impl World {
     pub(crate) fn handle(&mut self, event: Event) {
         match event {
             Event::Tick { node, incarnation } => self.tick(node, incarnation),
+            Event::TurnDue { node, incarnation } => self.turn_due(node, incarnation),
             Event::Wake { node, incarnation } => self.wake(node, incarnation),
             Event::Deliver { packet } => self.deliver(packet),
             Event::Resume { from, to } => self.resume_link(from, to),

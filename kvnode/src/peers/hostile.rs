@@ -177,14 +177,14 @@ fn a_leader_waits_for_more_writes_only_if_the_last_batch_had_more() {
 #[test]
 fn an_idle_leader_tells_the_others_what_is_committed_before_the_next_tick() {
     let mut leader = Member::leader();
-    let at_us = leader.node.wakes_at_us().expect("the others have not heard of the last commit");
+    let at_us = leader.node.next_turn_us().expect("the others have not heard of the last commit");
     assert!(at_us < leader.now_us + 10_000 && !leader.node.has_work());
     leader.node.pass_time(at_us - 1);
     assert!(!leader.node.has_work());
     leader.node.pass_time(at_us);
     assert!(leader.node.has_work());
     leader.drive();
-    assert_eq!(leader.node.wakes_at_us(), None, "they have heard of it");
+    assert_eq!(leader.node.next_turn_us(), None, "they have heard of it");
 }
 
 #[test]

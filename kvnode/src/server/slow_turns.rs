@@ -10,7 +10,7 @@ const AGE_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy)]
 pub(super) enum Step {
-    /// Messages of peers, and timers.
+    /// Messages of peers.
     Peers,
     /// New connections and requests, and the wait for more of them.
     Clients,

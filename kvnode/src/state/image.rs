@@ -211,8 +211,7 @@ impl Loading {
             users,
             level: head.level,
             position,
-            deleted: None,
-            retired: None,
+            ..State::default()
         };
         let found = state.content_digest();
         if found != head.digest {

@@ -5,6 +5,7 @@ use wire::{CallId, Op, Reply, Request, SessionId};
 
 use super::{Cluster, NOBODY, said};
 use crate::disk::Process;
+use crate::environment::Source;
 use crate::failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -46,7 +47,7 @@ impl Cluster {
             node.request(NOBODY, id, request, now_us);
             appended = Some(node.raft().log().last()).filter(|last| before < last.index);
         };
-        said(failure::catch(|| self.world.with_node(node, input)));
+        said(failure::catch(|| self.world.with_node(node, Source::Client, input)));
         (RequestId(id), appended)
     }
 }

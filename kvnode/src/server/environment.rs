@@ -1,0 +1,122 @@
+//! The steps of a turn on real sockets, and the time that each takes.
+
+use std::time::{Duration, Instant};
+
+use data::RealDisk;
+use mio::Events;
+use nix::sys::signal::Signal;
+
+use super::Server;
+use super::connection::ListenerKind;
+use super::limits::GAP_PASSES_MAX;
+use super::slow_turns::{Step, Turn};
+use crate::exit::Failure;
+use crate::turn::{Environment, finish_work, turn};
+use crate::{Node, NodeError};
+
+impl Server {
+    /// Waits for events, then runs one turn. Returns the signal that stops the node, if there was one.
+    pub(super) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Failure> {
+        self.take_events(events, self.until_next_turn(Instant::now()))?;
+        let mut sockets = Sockets::new(self, events);
+        turn(&mut sockets)?;
+        let mut times = sockets.times;
+        self.log.flush();
+        times.end_step(Step::Files);
+        self.slow_turns.add(times);
+        Ok(self.signalled)
+    }
+
+    /// Drives the node until it has no work left, without reading a socket.
+    pub(super) fn finish_work(&mut self) -> Result<(), NodeError> {
+        finish_work(&mut Sockets::new(self, &mut Events::with_capacity(0)))
+    }
+}
+
+/// The server during one turn.
+struct Sockets<'a> {
+    server: &'a mut Server,
+    events: &'a mut Events,
+    now: Instant,
+    has_ticked: bool,
+    times: Turn,
+}
+
+impl<'a> Sockets<'a> {
+    fn new(server: &'a mut Server, events: &'a mut Events) -> Sockets<'a> {
+        let now = Instant::now();
+        server.network.set_now(now);
+        server.request_bytes = 0;
+        Sockets { server, events, now, has_ticked: false, times: Turn::begin(now) }
+    }
+}
+
+impl Environment for Sockets<'_> {
+    type Disk = RealDisk;
+    type Error = Failure;
+
+    fn node(&mut self) -> &mut Node<RealDisk> {
+        &mut self.server.node
+    }
+
+    fn now_us(&self) -> u64 {
+        self.server.clock.micros(self.now)
+    }
+
+    fn take_ticks(&mut self) -> u32 {
+        let ticks = self.server.clock.due(self.now);
+        self.has_ticked = ticks > 0;
+        ticks
+    }
+
+    fn read_peers(&mut self) {
+        self.server.read_ready(ListenerKind::Peer, self.now);
+        self.times.end_step(Step::Peers);
+    }
+
+    fn catch_up(&mut self) -> Result<(), Failure> {
+        for _ in 0..GAP_PASSES_MAX {
+            self.server.take_events(self.events, Duration::ZERO)?;
+            if self.server.network.queues(ListenerKind::Peer).ready.is_empty() {
+                break;
+            }
+            self.now = Instant::now();
+            self.read_peers();
+        }
+        self.server.links.reset_silence(self.now);
+        Ok(())
+    }
+
+    fn read_clients(&mut self) -> Result<(), Failure> {
+        self.server.accept(self.now);
+        self.server.read_ready(ListenerKind::Client, self.now);
+        self.server.gather(self.events, self.now)?;
+        self.times.end_step(Step::Clients);
+        Ok(())
+    }
+
+    fn drive(&mut self) -> Result<(), NodeError> {
+        let Server { node, network, .. } = self.server;
+        let synced_us = node.counters.syncs.sum();
+        node.drive(network)?;
+        self.times.add(Step::Sync, Duration::from_micros(node.counters.syncs.sum() - synced_us));
+        self.times.end_step(Step::Apply);
+        Ok(())
+    }
+
+    fn send(&mut self) {
+        self.server.handle_node_events(self.now);
+        self.server.network.flush_all();
+        self.times.end_step(Step::Send);
+    }
+
+    fn serve_connections(&mut self) {
+        if self.has_ticked {
+            self.server.run_timers(self.now);
+        }
+        self.server.close_ended(self.now);
+        self.server.resume_replies();
+        self.server.serve_links(self.now);
+        self.times.end_step(Step::Send);
+    }
+}

@@ -1,0 +1,75 @@
+//! One turn of the event loop: the order of inputs, ticks and effects. The server and the simulator both run it.
+
+use data::Disk;
+
+use crate::error::NodeError;
+use crate::node::Node;
+
+/// What surrounds a node during a turn: sockets and a clock in the server, events in the simulator.
+pub trait Environment {
+    type Disk: Disk;
+    type Error: From<NodeError>;
+
+    fn node(&mut self) -> &mut Node<Self::Disk>;
+    /// Monotonic time.
+    fn now_us(&self) -> u64;
+    /// Ticks that have passed since the last call.
+    fn take_ticks(&mut self) -> u32;
+    /// Passes the messages of peers to the node.
+    fn read_peers(&mut self);
+    /// This process has been paused, or has waited for a slow sync: reads everything that peers have sent meanwhile, and restarts the timeouts of links.
+    fn catch_up(&mut self) -> Result<(), Self::Error>;
+    /// Passes the requests of clients to the node.
+    fn read_clients(&mut self) -> Result<(), Self::Error>;
+    /// Whether `drive` is due.
+    fn has_work(&mut self) -> bool {
+        self.node().has_work()
+    }
+    /// Calls `Node::drive` once.
+    fn drive(&mut self) -> Result<(), NodeError>;
+    /// Sends the output of `drive`.
+    fn send(&mut self);
+    /// Dials, pings and closes connections.
+    fn serve_connections(&mut self);
+}
+
+/// Runs one turn. The next is due when an input arrives, at the next tick, or at `Node::next_turn_us`.
+pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
+    let now_us = environment.now_us();
+    environment.node().pass_time(now_us);
+    // Peers first: their messages and the ticks decide who leads, however busy the clients are.
+    environment.read_peers();
+    let ticks = environment.take_ticks();
+    if environment.node().is_gap(ticks) {
+        environment.catch_up()?; // otherwise an unread heartbeat could cause an election
+    }
+    if ticks > 0 {
+        let now_us = environment.now_us();
+        environment.node().tick(ticks, now_us);
+    }
+    // Replies to what is committed now must not wait for the sync of new requests.
+    drive_and_send(environment)?;
+    environment.read_clients()?;
+    drive_and_send(environment)?;
+    environment.serve_connections();
+    Ok(environment.node().maintain()?)
+}
+
+/// Drives the node until it has no work left and no entry is half applied. For the start and the stop of a process, when there are no inputs.
+pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> {
+    while environment.has_work() {
+        drive_and_send(environment)?;
+    }
+    Ok(())
+}
+
+fn drive_and_send(environment: &mut impl Environment) -> Result<(), NodeError> {
+    while environment.has_work() {
+        environment.drive()?;
+        if environment.node().state().is_partial() {
+            break; // a large deletion goes on after the next messages
+        }
+    }
+    environment.send();
+    Ok(())
+}
