@@ -61,6 +61,7 @@ pub use requests::clients::FrameOutcome;
 pub use requests::identities::Credentials;
 pub use requests::request_id::ClientId;
 pub use server::limits::LINK_OUTPUT_BYTES_MAX;
+pub use server::peer_links::PeerLinks;
 pub use server::{clock, link};
 pub use state::members::first_entry;
 pub use state::{Applied, Change, State, WriteResult};

@@ -4,7 +4,7 @@
 use data::{Disk, Recovered, SnapshotInfo, Store};
 use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::command::{ClusterLevel, Member};
-use wire::hello::{Invitation, PeerHello, Purpose, Refused, RefusedReason, Welcome};
+use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
 
 use crate::config::NodeConfig;
 use crate::counters::{Counters, Election};
@@ -128,13 +128,6 @@ impl<D: Disk> Node<D> {
             return Err(Refused { reason: RefusedReason::WrongVersion, message });
         }
         self.replica.greeted(&self.state.members, hello)
-    }
-
-    /// A connection that this node has dialled is closed, or could not be opened. Appends in flight on it may be lost.
-    pub fn link_closed(&mut self, peer: NodeId, purpose: Purpose) {
-        if purpose == Purpose::Entries {
-            self.peer_unreachable(peer);
-        }
     }
 
     /// A peer refuses this node. If that is because of its certificate, it is a member all the same.

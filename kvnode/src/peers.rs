@@ -99,9 +99,11 @@ impl<D: Disk> Node<D> {
         self.role_may_have_changed();
     }
 
-    /// The connection for entries to this peer broke, so appends in flight may be lost.
-    pub fn peer_unreachable(&mut self, node: NodeId) {
-        self.replica.raft.peer_unreachable(node);
+    /// Messages on this link may be lost: it was closed, could not be opened, or had no room for one.
+    pub fn messages_lost(&mut self, peer: NodeId, purpose: Purpose) {
+        if purpose == Purpose::Entries {
+            self.replica.raft.peer_unreachable(peer);
+        }
     }
 
     /// Part of a long frame has arrived, here or at the peer. Over a slow link the whole frame may take longer than an election timeout.

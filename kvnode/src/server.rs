@@ -19,6 +19,7 @@ pub mod link; // one outgoing connection, without its socket
 mod links; // all outgoing connections, by peer
 mod listener; // accepting, even without file descriptors
 mod network; // all connections and their output
+pub(crate) mod peer_links; // the three outgoing connections to one peer
 mod rate_limited_log; // log lines about closed connections
 mod reporting; // what the node has noticed, in the log
 mod resolver; // name lookups
@@ -430,8 +431,8 @@ impl Server {
 
     /// Reacts to what `Node::drive` has found.
     fn handle_node_events(&mut self, now: Instant) {
-        while let Some(peer) = self.network.overflowed.pop_first() {
-            self.node.peer_unreachable(peer);
+        while let Some((peer, purpose)) = self.network.overflowed.pop_first() {
+            self.node.messages_lost(peer, purpose);
         }
         let events = self.node.take_events();
         for event in &events {
@@ -548,7 +549,7 @@ impl Server {
         // Only dialled connections have a link to update.
         if let ConnectionState::Dialled { peer, purpose, .. } = connection.state {
             let event = self.links.ended(peer, purpose, Some(key), &reason, now);
-            self.node.link_closed(peer, purpose);
+            self.node.messages_lost(peer, purpose);
             self.handle_peer_event(peer, event);
         }
     }

@@ -44,10 +44,10 @@ const ONCE: [(&str, &str); 12] = [
     ("struct Segment<", "data/"),
     ("struct BatchHeader ", "data/"),
     ("struct SnapshotDecoder ", "data/"),
-    ("struct Machine ", "kvnode/"),
+    ("struct Keyspace ", "kvnode/"),
     ("struct Sessions ", "kvnode/"),
-    ("struct Image ", "kvnode/"),
-    ("fn drive<", "kvnode/"),
+    ("struct Link ", "kvnode/"),
+    ("struct PeerLinks", "kvnode/"),
     ("struct Core ", "clerk/"),
     // The simulator's disk only wraps the fake one, which is in `data` and passes its tests.
     (" Disk for ", "data/"),

@@ -1,7 +1,8 @@
 //! The connections between nodes: three to each peer. The server's own `Link` decides on simulated time when to dial, to keep and to close
 //! each. Only its input is simulated: which peers answer, and when.
 
-use kvnode::link::{Disconnect, Link, LinkAction, PeerEvent};
+use kvnode::PeerLinks;
+use kvnode::link::{Disconnect, LinkAction, PeerEvent};
 use raft::{Incarnation, NodeId};
 use wire::hello::PeerHello;
 use wire::{Purpose, RefusedReason};
@@ -24,10 +25,9 @@ impl World {
     pub(crate) fn start_links(&mut self, node: usize) {
         let now = self.hosts[node].clock.instant(self.now_us);
         for peer in self.peers_of(node) {
+            *self.network.peer_links(node, peer) = PeerLinks::new(self.plan.ticks.pace(), now);
             for purpose in Purpose::ALL {
-                let connection = self.network.connection(node, peer, purpose);
-                connection.close();
-                connection.link = Link::new(self.plan.ticks.pace(), now);
+                self.network.connection(node, peer, purpose).close();
             }
         }
         self.serve_links(node);
@@ -66,11 +66,10 @@ impl World {
     /// Called when the reply to a ping is due. A machine on which that process no longer runs resets the connection.
     fn receive_pong(&mut self, node: usize, peer: usize, purpose: Purpose) {
         let Some(to_incarnation) = self.network.connection(node, peer, purpose).up.filter(|_| !self.is_silent(node, peer)) else { return };
-        let connection = self.network.connection(node, peer, purpose);
-        connection.pong_at_us = None;
+        self.network.connection(node, peer, purpose).pong_at_us = None;
         let host = &self.hosts[peer];
         if host.incarnation == to_incarnation && host.process.is_some() {
-            connection.link.ponged(self.hosts[node].clock.instant(self.now_us));
+            self.network.peer_links(node, peer)[purpose].ponged(self.hosts[node].clock.instant(self.now_us));
         } else {
             self.link_ended(node, peer, purpose, Disconnect::ByPeer);
         }
@@ -114,7 +113,7 @@ impl World {
         }
         let to_incarnation = host.incarnation;
         let now = self.hosts[from].clock.instant(self.now_us);
-        self.network.connection(from, to, purpose).link.connected(now);
+        self.network.peer_links(from, to)[purpose].connected(now);
         self.after_round_trip(from, machine, Event::Greets { dial, to_incarnation });
     }
 
@@ -151,13 +150,11 @@ impl World {
         }
         tell!(self, "n{} is connected to n{}: {purpose:?}", from + 1, to + 1);
         let now = self.hosts[from].clock.instant(self.now_us);
-        let connection = self.network.connection(from, to, purpose);
-        connection.open(to_incarnation);
-        let event = connection.link.greeted(Incarnation(to_incarnation), now);
+        self.network.connection(from, to, purpose).open(to_incarnation);
+        let event = self.network.peer_links(from, to)[purpose].greeted(Incarnation(to_incarnation), now);
         self.report_peer_event(from, to, event);
-        // The peer has just dialled, so it is up: this node need not wait before it dials back.
         let now = self.hosts[to].clock.instant(self.now_us);
-        Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(to, from, purpose).link.dial_now(now));
+        self.network.peer_links(to, from).peer_dialled(now);
         self.serve_links(to);
     }
 
@@ -203,7 +200,7 @@ impl World {
     /// A connection has ended, or could not be opened.
     fn link_ended(&mut self, node: usize, peer: usize, purpose: Purpose, end: Disconnect) {
         let (now, jitter) = (self.hosts[node].clock.instant(self.now_us), self.network.jitter());
-        let event = self.network.connection(node, peer, purpose).link.ended(end, now, jitter);
+        let event = self.network.peer_links(node, peer)[purpose].ended(end, now, jitter);
         self.closed(node, peer, purpose, end, event);
     }
 
@@ -213,7 +210,7 @@ impl World {
         self.report.effects[Effect::SilentPeer] += u64::from(was_up && end == Disconnect::Silent);
         self.report.breaks += u64::from(was_up && purpose == Purpose::Entries);
         let member = self.hosts[peer].identity.node;
-        self.pass_input(node, Source::Peer, |node| node.link_closed(member, purpose));
+        self.pass_input(node, Source::Peer, |node| node.messages_lost(member, purpose));
         if was_up {
             tell!(self, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
         }

@@ -3,7 +3,6 @@
 
 use kvnode::Node;
 use kvnode::limits::SEED_RETRY_US;
-use wire::Purpose;
 
 use crate::addresses::Address;
 use crate::effects::Effect;
@@ -93,7 +92,7 @@ impl World {
                 tell!(self, "n{} has found n{} at {}", node + 1, machine + 1, seed.for_peers());
                 self.report.effects[Effect::SeedAnswered] += 1;
                 let now = self.hosts[machine].clock.instant(self.now_us);
-                Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(machine, node, purpose).link.dial_now(now));
+                self.network.peer_links(machine, node).peer_dialled(now);
                 return self.serve_links(machine);
             }
         }

@@ -12,7 +12,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use fastrand::Rng;
-use kvnode::link::{Link, LinkAction};
+use kvnode::PeerLinks;
+use kvnode::link::LinkAction;
 use wire::Purpose;
 
 use crate::addresses::Address;
@@ -53,10 +54,8 @@ pub(crate) struct Dial {
 }
 
 /// One connection, as both ends see it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Connection {
-    /// The server's own logic: when to dial, to send a ping, or to disconnect.
-    pub(crate) link: Link,
     /// The incarnation of the peer, while the node that dialled may send.
     pub(crate) up: Option<u64>,
     /// When the reply to the last ping arrives, if both sides are up.
@@ -74,24 +73,10 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    fn new(link: Link) -> Connection {
-        Connection {
-            link,
-            up: None,
-            pong_at_us: None,
-            number: 0,
-            accepted: None,
-            free_at_us: 0,
-            last_arrival_us: 0,
-            queued_bytes: 0,
-            stalled: VecDeque::new(),
-        }
-    }
-
     /// Called after the handshake: the connection is empty.
     pub(crate) fn open(&mut self, to_incarnation: u64) {
         let number = self.number;
-        *self = Connection { up: Some(to_incarnation), number, accepted: Some(number), ..Connection::new(self.link.clone()) };
+        *self = Connection { up: Some(to_incarnation), number, accepted: Some(number), ..Connection::default() };
     }
 
     /// The node that dialled closes the connection, or learns that it has ended. Data in transit may still be read. Returns whether the
@@ -139,6 +124,8 @@ pub(crate) struct Network {
     temporary_quality: Vec<Option<(u64, LinkQuality)>>,
     /// Three for each link.
     connections: Vec<Connection>,
+    /// The server's own logic for them: when to dial, to send a ping, or to disconnect.
+    peer_links: Vec<PeerLinks>,
     /// Random numbers for the pauses between dials.
     jitter: Rng,
     old: Vec<VecDeque<Packet>>,
@@ -156,7 +143,8 @@ impl Network {
             node_count: plan.node_count,
             cuts: vec![0; links],
             temporary_quality: vec![None; links],
-            connections: vec![Connection::new(Link::new(plan.ticks.pace(), Instant::now())); 3 * links],
+            connections: vec![Connection::default(); 3 * links],
+            peer_links: vec![PeerLinks::new(plan.ticks.pace(), Instant::now()); links],
             jitter: stream(plan.seed, "dials"),
             old: vec![VecDeque::new(); links],
             keeps_old: plan.kinds.contains(&FaultKind::Replays),
@@ -174,10 +162,15 @@ impl Network {
         &mut self.connections[3 * link + purpose.number()]
     }
 
+    pub(crate) fn peer_links(&mut self, from: usize, to: usize) -> &mut PeerLinks {
+        let link = self.link(from, to);
+        &mut self.peer_links[link]
+    }
+
     /// The next action of a connection's `Link`.
     pub(crate) fn poll(&mut self, from: usize, to: usize, purpose: Purpose, now: Instant) -> Option<LinkAction> {
         let jitter = self.jitter();
-        self.connection(from, to, purpose).link.poll(now, jitter)
+        self.peer_links(from, to)[purpose].poll(now, jitter)
     }
 
     pub(crate) fn jitter(&mut self) -> f64 {
@@ -283,8 +276,7 @@ impl Network {
 
     /// After a pause of its own process a node restarts the silence timers of its peers.
     pub(crate) fn reset_silence(&mut self, node: usize, now: Instant) {
-        let links = 3 * self.node_count;
-        self.connections[node * links..(node + 1) * links].iter_mut().for_each(|connection| connection.link.reset_silence(now));
+        (0..self.node_count).for_each(|peer| self.peer_links(node, peer).reset_silence(now));
     }
 
     /// Sends a message of `len` bytes.
@@ -300,7 +292,9 @@ impl Network {
         if connection.up.is_none() {
             return Posted::NotConnected;
         }
-        if connection.queued_bytes + len > plan.queue_bytes_max && connection.queued_bytes > 0 {
+        let [queued_len, frame_len, len_max] =
+            [connection.queued_bytes, len, plan.queue_bytes_max].map(|len| usize::try_from(len).expect("it fits into memory"));
+        if !PeerLinks::has_room(purpose, queued_len, frame_len, len_max) {
             return Posted::QueueFull;
         }
         let mut sent_at_us = now_us;

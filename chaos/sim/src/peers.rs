@@ -1,7 +1,6 @@
 //! Messages between nodes, from sending to arrival.
 
 use raft::NodeId;
-use wire::Purpose;
 use wire::frame::FrameBuffer;
 
 use crate::effects::Effect;
@@ -41,8 +40,8 @@ impl World {
                 (Posted::NotConnected, _) => continue,
                 (Posted::QueueFull, _) => {
                     self.report.effects[Effect::QueueFull] += 1;
-                    if let (Purpose::Entries, Some(running)) = (sent.purpose, &mut self.hosts[node].process) {
-                        running.peer_unreachable(sent.to);
+                    if let Some(running) = &mut self.hosts[node].process {
+                        running.messages_lost(sent.to, sent.purpose);
                     }
                     continue;
                 }
@@ -106,9 +105,8 @@ impl World {
         {
             return;
         }
-        // All other messages to this peer may wait behind the rest of the frame, on any connection.
         let now = self.hosts[from].clock.instant(self.now_us);
-        Purpose::ALL.into_iter().for_each(|purpose| self.network.connection(from, to, purpose).link.heard(now));
+        self.network.peer_links(from, to).progress(now);
         for (node, peer) in [(to, from), (from, to)] {
             let peer = self.hosts[peer].identity.node;
             self.pass_input(node, Source::Peer, |node| node.peer_progress(peer, purpose));

@@ -79,7 +79,7 @@ pub struct Link {
 
 impl Link {
     /// Dials at once.
-    pub fn new(timeouts: LinkTimeouts, now: Instant) -> Link {
+    pub(super) fn new(timeouts: LinkTimeouts, now: Instant) -> Link {
         let state = State::Waiting { until: now };
         Link { timeouts, state, backoff: REDIAL_MIN, round_trip: Duration::ZERO, incarnation: None, ended_by_peer: false }
     }
@@ -134,7 +134,7 @@ impl Link {
         before.is_some_and(|before| before != incarnation).then_some(PeerEvent::ProcessGone)
     }
 
-    pub fn heard(&mut self, now: Instant) {
+    pub(super) fn heard(&mut self, now: Instant) {
         if let State::Up { heard, .. } = &mut self.state {
             *heard = now;
         }
@@ -148,7 +148,7 @@ impl Link {
     }
 
     /// Restarts the timeouts after this process was paused: the peer was not silent, we did not read.
-    pub fn reset_silence(&mut self, now: Instant) {
+    pub(super) fn reset_silence(&mut self, now: Instant) {
         match &mut self.state {
             State::Up { heard, pinged, awaits_pong } => {
                 *heard = now;
@@ -162,7 +162,7 @@ impl Link {
     }
 
     /// Dials without waiting: the peer is known to be up.
-    pub fn dial_now(&mut self, now: Instant) {
+    pub(super) fn dial_now(&mut self, now: Instant) {
         if let State::Waiting { until } = &mut self.state {
             *until = now.min(*until);
         }

@@ -10,6 +10,7 @@ use wire::Purpose;
 use super::connection::{CloseReason, ConnectionKey};
 use super::limits::{PEER_SILENT_MIN, SILENT_ELECTIONS_MAX};
 use super::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent};
+use super::peer_links::PeerLinks;
 use crate::address::Address;
 
 /// A peer that has never answered is reported after this time, or after twice the election timeout if that is longer.
@@ -26,7 +27,9 @@ struct Peer {
     address: Address,
     /// The last lookup of its name; repeated when a dial fails.
     resolved: Option<SocketAddr>,
-    links: [Slot; 3],
+    links: PeerLinks,
+    /// By `Purpose::number`.
+    slots: [Slot; 3],
     reachability: Reachability,
     /// It did without TLS when it last dialled, or refused TLS. Matters only with `--insecure`.
     is_plain: bool,
@@ -34,8 +37,9 @@ struct Peer {
     logged_error: Option<String>,
 }
 
+/// The connection of a link.
+#[derive(Default)]
 struct Slot {
-    link: Link,
     key: Option<ConnectionKey>,
     /// It was last dialled without TLS.
     is_plain: bool,
@@ -91,12 +95,12 @@ impl Links {
                     }
                 }
                 None => {
-                    let links = Purpose::ALL.map(|_| Slot { link: Link::new(self.timeouts, now), key: None, is_plain: false });
                     let peer = Peer {
                         name,
                         address,
                         resolved: None,
-                        links,
+                        links: PeerLinks::new(self.timeouts, now),
+                        slots: Default::default(),
                         reachability: Reachability::Unknown { since: now },
                         is_plain: false,
                         logged_error: None,
@@ -105,13 +109,13 @@ impl Links {
                 }
             }
         }
-        peers.into_iter().flat_map(|peer| peer.links.into_iter().filter_map(|slot| slot.key)).collect()
+        peers.into_iter().flat_map(|peer| peer.slots.into_iter().filter_map(|slot| slot.key)).collect()
     }
 
     pub(crate) fn poll(&mut self, now: Instant, due: &mut Vec<ConnectionAction>) {
         for (&id, peer) in &mut self.peers {
-            for (slot, purpose) in peer.links.iter_mut().zip(Purpose::ALL) {
-                while let Some(action) = slot.link.poll(now, self.random.f64()) {
+            for (slot, purpose) in peer.slots.iter_mut().zip(Purpose::ALL) {
+                while let Some(action) = peer.links[purpose].poll(now, self.random.f64()) {
                     match (action, slot.key) {
                         (LinkAction::Dial, _) => due.push(ConnectionAction::Dial { peer: id, purpose }),
                         (LinkAction::Ping, Some(key)) => due.push(ConnectionAction::Ping { key }),
@@ -149,15 +153,14 @@ impl Links {
     }
 
     pub(crate) fn dialled(&mut self, peer: NodeId, purpose: Purpose, key: ConnectionKey) {
-        let is_plain = self.is_plain(peer);
-        if let Some(slot) = self.slot(peer, purpose) {
-            (slot.key, slot.is_plain) = (Some(key), is_plain);
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.slots[purpose.number()] = Slot { key: Some(key), is_plain: peer.is_plain };
         }
     }
 
     pub(crate) fn connected(&mut self, peer: NodeId, purpose: Purpose, now: Instant) {
-        if let Some(slot) = self.slot(peer, purpose) {
-            slot.link.connected(now);
+        if let Some(link) = self.link(peer, purpose) {
+            link.connected(now);
         }
     }
 
@@ -169,29 +172,28 @@ impl Links {
             }
             (peer.reachability, peer.logged_error) = (Reachability::Reached, None);
         }
-        peer.slot(purpose).link.greeted(incarnation, now)
+        peer.links[purpose].greeted(incarnation, now)
     }
 
     pub(crate) fn is_up(&mut self, peer: NodeId, purpose: Purpose) -> bool {
-        self.slot(peer, purpose).is_some_and(|slot| slot.link.is_up())
+        self.link(peer, purpose).is_some_and(|link| link.is_up())
     }
 
     pub(crate) fn heard(&mut self, peer: NodeId, purpose: Purpose, now: Instant) {
-        if let Some(slot) = self.slot(peer, purpose) {
-            slot.link.heard(now);
+        if let Some(link) = self.link(peer, purpose) {
+            link.heard(now);
         }
     }
 
-    /// Part of a long frame has arrived at the peer. Other messages may wait behind it, so this counts for all links to that peer.
     pub(crate) fn progress(&mut self, peer: NodeId, now: Instant) {
-        for slot in self.peers.get_mut(&peer).into_iter().flat_map(|peer| &mut peer.links) {
-            slot.link.heard(now);
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.links.progress(now);
         }
     }
 
     pub(crate) fn ponged(&mut self, peer: NodeId, purpose: Purpose, now: Instant) {
-        if let Some(slot) = self.slot(peer, purpose) {
-            slot.link.ponged(now);
+        if let Some(link) = self.link(peer, purpose) {
+            link.ponged(now);
         }
     }
 
@@ -206,13 +208,13 @@ impl Links {
     ) -> Option<PeerEvent> {
         let (jitter, first_greeting_max) = (self.random.f64(), self.first_greeting_max());
         let peer = self.peers.get_mut(&peer)?;
-        let slot = peer.slot(purpose);
+        let (slot, link) = (&mut peer.slots[purpose.number()], &mut peer.links[purpose]);
         if slot.key != key {
             return None;
         }
         slot.key = None;
-        let (was_up, was_greeting, was_plain) = (slot.link.is_up(), slot.link.is_greeting(), slot.is_plain);
-        let event = slot.link.ended(reason.disconnect(), now, jitter);
+        let (was_up, was_greeting, was_plain) = (link.is_up(), link.is_greeting(), slot.is_plain);
+        let event = link.ended(reason.disconnect(), now, jitter);
         if !was_up {
             peer.resolved = None; // the name may have another address by now
         }
@@ -241,9 +243,7 @@ impl Links {
 
     /// Restarts all timeouts after this process was paused.
     pub(crate) fn reset_silence(&mut self, now: Instant) {
-        for slot in self.peers.values_mut().flat_map(|peer| &mut peer.links) {
-            slot.link.reset_silence(now);
-        }
+        self.peers.values_mut().for_each(|peer| peer.links.reset_silence(now));
     }
 
     pub(crate) fn contains(&self, peer: NodeId) -> bool {
@@ -254,7 +254,7 @@ impl Links {
     pub(crate) fn dial_now(&mut self, peer: NodeId, has_tls: bool, now: Instant) {
         let Some(peer) = self.peers.get_mut(&peer) else { return };
         peer.is_plain = !has_tls;
-        peer.links.iter_mut().for_each(|slot| slot.link.dial_now(now));
+        peer.links.peer_dialled(now);
     }
 
     /// Whether to dial this peer without TLS.
@@ -262,16 +262,12 @@ impl Links {
         self.peers.get(&peer).is_some_and(|peer| peer.is_plain)
     }
 
-    fn slot(&mut self, peer: NodeId, purpose: Purpose) -> Option<&mut Slot> {
-        Some(self.peers.get_mut(&peer)?.slot(purpose))
+    fn link(&mut self, peer: NodeId, purpose: Purpose) -> Option<&mut Link> {
+        Some(&mut self.peers.get_mut(&peer)?.links[purpose])
     }
 }
 
 impl Peer {
-    fn slot(&mut self, purpose: Purpose) -> &mut Slot {
-        &mut self.links[purpose.number()]
-    }
-
     /// Logs once that the control link is down. A refusal is logged elsewhere, with its reason.
     fn log_unreachable(&mut self, reason: &CloseReason, first_greeting_max: Duration, now: Instant) {
         match self.reachability {

@@ -21,6 +21,7 @@ use super::http::exchange::Exchange;
 use super::limits::{
     CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, LINK_OUTPUT_BYTES_MAX, clients_input_bytes_max, clients_output_bytes_max,
 };
+use super::peer_links::PeerLinks;
 use super::stream::Output;
 use super::work_queues::{WorkQueues, work_for};
 
@@ -49,8 +50,8 @@ pub(crate) struct Network {
     pub(crate) http_addrs: BTreeMap<NodeId, String>,
     /// The connection on which a peer sends.
     pub(crate) accepted: BTreeMap<(NodeId, Purpose), ConnectionKey>,
-    /// Peers whose output buffer was too full for an append.
-    pub(crate) overflowed: BTreeSet<NodeId>,
+    /// Links whose output buffer was too full for a message.
+    pub(crate) overflowed: BTreeSet<(NodeId, Purpose)>,
     /// Bytes to and from peers since the node last counted them.
     pub(crate) peer_bytes: u64,
     /// Bytes received from clients, and sent to them.
@@ -386,10 +387,8 @@ impl Outbox for Network {
         let purpose = Purpose::of_message(message);
         // Without a link the message is lost, as on any network. Raft was told when the link broke.
         let Some((key, output)) = self.link_output(to, purpose) else { return };
-        if output.len() + entries.len() > LINK_OUTPUT_BYTES_MAX {
-            if purpose == Purpose::Entries {
-                self.overflowed.insert(to);
-            }
+        if !PeerLinks::has_room(purpose, output.len(), entries.len(), LINK_OUTPUT_BYTES_MAX) {
+            self.overflowed.insert((to, purpose));
             return;
         }
         wire::encode_raft(message, entries, output.buffer());
@@ -398,10 +397,9 @@ impl Outbox for Network {
 
     fn send_auxiliary(&mut self, to: NodeId, frame: &PeerFrame<'_>) {
         let purpose = frame.purpose();
-        // The peer asks again for what is dropped here. On a slow link a second chunk would only delay the first.
-        let unsent_max = if purpose == Purpose::Snapshot { 1 } else { LINK_OUTPUT_BYTES_MAX };
         let Some((key, output)) = self.link_output(to, purpose) else { return };
-        if output.len() < unsent_max {
+        // The peer asks again for what is dropped here.
+        if PeerLinks::has_room(purpose, output.len(), 0, LINK_OUTPUT_BYTES_MAX) {
             wire::peer::encode_peer(frame, output.buffer());
             self.mark_unsent(key);
         }

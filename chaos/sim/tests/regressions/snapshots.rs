@@ -83,6 +83,10 @@ fn a_transfer_is_completed_although_newer_snapshots_are_offered_all_the_time() {
     let (mut cluster, behind) = with_one_behind(40);
     let transfers = Transfers::watch(&mut cluster);
     let leader = cluster.one_leader();
+    // A snapshot takes 32 ticks and its transfer 16. So the leader's next one must be under way, to be complete during the transfer.
+    cluster.run_for_ms(1_000);
+    cluster.write(leader, &Op::Put { key: b"busy", value: &[1; 70_000] });
+    cluster.run_for_ms(200);
     cluster.start(behind);
     let mut writes = 0;
     while !cluster.run_until(10, is_installed) {
