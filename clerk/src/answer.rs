@@ -1,7 +1,7 @@
 //! The results of calls.
 
 use raft::{Index, NodeId};
-use wire::{Change, ClaimState, Item, LeaseStatus, LockClaim, NodeStatus, User, Value, Written};
+use wire::{Change, ClaimState, LeaseStatus, LockClaim, NodeStatus, Page, User, Value, Written};
 
 use crate::core::ids::ConnectionId;
 
@@ -27,7 +27,12 @@ pub enum Answer {
         age_ms: Option<u64>,
     },
     /// The result of a `Scan`, `ScanNext` or `GetMany`. For `GetMany` it is the only page.
-    Page(Page),
+    Page {
+        /// The keys and their position.
+        page: Page,
+        /// Requests the next page. `None`: this is the last.
+        next: Option<Cursor>,
+    },
     /// The result of a `Watch`.
     Changes {
         /// There are no other changes up to here.
@@ -65,19 +70,6 @@ pub enum Answer {
         /// The new leader.
         leader: NodeId,
     },
-}
-
-/// One page of a scan.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Page {
-    /// In byte order.
-    pub items: Vec<Item>,
-    /// The log index of the whole scan.
-    pub position: Index,
-    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan began. `None`: not since it started.
-    pub age_ms: Option<u64>,
-    /// Requests the next page. `None`: this is the last.
-    pub next: Option<Cursor>,
 }
 
 /// The position of an open scan. It is valid only on the connection on which the scan began.

@@ -41,7 +41,7 @@ use wire::{AccessToken, FrameBuffer, Hello, Kind, Refused, RefusedReason, Reques
 
 pub use self::ids::{CallNumber, ConnectionId};
 pub use self::timeouts::Timeouts;
-pub use crate::answer::{Answer, Cursor, Page};
+pub use crate::answer::{Answer, Cursor};
 
 use self::call::{Attempt, AttemptKind, Call, Phase};
 use self::ids::RequestId;

@@ -69,7 +69,7 @@ pub mod token; // settles a write of unknown outcome
 pub mod transaction; // several keys at once, all or nothing
 pub mod watch; // changes of keys, as they happen
 
-pub use answer::{Answer, Page};
+pub use answer::Answer;
 pub use ask::{Ask, Expectation, UserChange};
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use clerk::{Clerk, DEFAULT_TIMEOUT, Options, Reading, StaleReading, Tls};
@@ -86,6 +86,6 @@ pub use token::{Purpose, Token};
 pub use transaction::Transaction;
 pub use watch::{Follow, Update, Watch, WatchOptions};
 pub use wire::{
-    AccessToken, Change, ChangeKind, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange, MemberRole, NewLease, Value,
+    AccessToken, Change, ChangeKind, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange, MemberRole, NewLease, Page, Value,
     WriteOutcome, Written,
 };

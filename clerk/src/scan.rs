@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raft::Index;
-use wire::Item;
+use wire::{Item, Page};
 
 use crate::ask::Ask;
 use crate::clerk::Clerk;
-use crate::core::{Answer, CallNumber, Cursor, Page};
+use crate::core::{Answer, CallNumber, Cursor};
 use crate::error::ClerkError;
 use crate::range::Range;
 
@@ -32,16 +32,16 @@ impl Clerk {
     pub fn scan(&mut self, range: Range) -> Result<Scan<'_>, ClerkError> {
         let call = self.submit(Ask::Scan(range), self.options.timeout);
         match self.wait(call)? {
-            Answer::Page(page) => Scan::new(self, page),
+            Answer::Page { page, next } => Scan::new(self, page, next),
             _ => unreachable!("the core answers what was asked"),
         }
     }
 }
 
 impl<'a> Scan<'a> {
-    /// Continues after a first page, which [`Ask::Scan`] has returned.
-    pub fn new(clerk: &'a mut Clerk, first: Page) -> Result<Scan<'a>, ClerkError> {
-        let Page { items, position, age_ms, next } = first;
+    /// Continues after a first page and its cursor, which [`Ask::Scan`] has returned.
+    pub fn new(clerk: &'a mut Clerk, first: Page, next: Option<Cursor>) -> Result<Scan<'a>, ClerkError> {
+        let Page { items, position, age_ms, .. } = first;
         let mut scan = Scan { clerk, position, age_ms, items: items.into(), next: None };
         scan.prefetch(next)?;
         Ok(scan)
@@ -69,9 +69,9 @@ impl<'a> Scan<'a> {
             && let Some(call) = self.next.take()
         {
             match self.clerk.wait_within_timeout(call, &mut stop)? {
-                Some(Answer::Page(page)) => {
+                Some(Answer::Page { page, next }) => {
                     self.items = page.items.into();
-                    self.prefetch(page.next)?;
+                    self.prefetch(next)?;
                 }
                 Some(_) => unreachable!("the core answers what was asked"),
                 None => return Ok(None),

@@ -115,7 +115,7 @@ impl Keys for Clerk {
 
     fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<BTreeMap<Vec<u8>, u64>, ClerkError> {
         let call = self.submit(Ask::GetMany { keys, stale: false }, self.options.timeout);
-        let Answer::Page(page) = self.wait(call)? else { unreachable!("the core answers what was asked") };
+        let Answer::Page { page, .. } = self.wait(call)? else { unreachable!("the core answers what was asked") };
         Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect())
     }
 

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use raft::Index;
-use wire::{Change, Item};
+use wire::{Change, Item, Page};
 
 use crate::ask::Ask;
 use crate::clerk::Clerk;
-use crate::core::{Answer, CallNumber, Cursor, Page};
+use crate::core::{Answer, CallNumber, Cursor};
 use crate::error::ClerkError;
 use crate::range::Range;
 
@@ -88,7 +88,7 @@ impl Follow {
     /// The update in an answer, if any. After an error, too, `ask` continues after the last update.
     pub fn take(&mut self, answer: Result<Answer, ClerkError>) -> Result<Option<Update>, ClerkError> {
         match answer {
-            Ok(Answer::Page(Page { items, position, next, .. })) => {
+            Ok(Answer::Page { page: Page { items, position, .. }, next }) => {
                 let (first, last) = (self.next_page.is_none(), next.is_none());
                 self.next_page = next;
                 self.position = last.then_some(position);

@@ -10,7 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use backup::{Summary, Writer};
-use clerk::{Clerk, Item, Page, Range, Scan};
+use clerk::{Item, Range, Scan};
+use raft::ClusterId;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use wire::image::KeyImage;
@@ -73,11 +74,11 @@ fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failur
         Ok(_) if !force => return Err(exists(path)),
         _ => {}
     }
-    scans::begin(Range::default(), settings, |clerk, first, interrupts| {
+    scans::begin(Range::default(), settings, |scan, cluster_id, interrupts| {
         // Dropping it deletes the file.
         let mut new = create(path).map_err(|error| cannot_write(path, error))?;
         let mut unsynced = 0;
-        let summary = write(clerk, first, interrupts, |bytes| {
+        let summary = write(scan, cluster_id, interrupts, |bytes| {
             let file = new.as_file_mut();
             unsynced += bytes.len();
             let written = file.write_all(bytes).and_then(|()| match unsynced < UNSYNCED_MAX {
@@ -96,16 +97,14 @@ fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failur
 
 /// Encodes all pages of a scan.
 fn write(
-    clerk: &mut Clerk,
-    first: Page,
+    mut scan: Scan<'_>,
+    cluster_id: ClusterId,
     interrupts: &Interrupts,
     mut out: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<Summary, Failure> {
-    let cluster_id = clerk.cluster_id().expect("a server has answered");
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut writer = Writer::new(cluster_id, first.position, u64::try_from(now.as_millis()).unwrap_or(TIME_MS_MAX));
+    let mut writer = Writer::new(cluster_id, scan.position(), u64::try_from(now.as_millis()).unwrap_or(TIME_MS_MAX));
     let (mut progress, mut keys, mut bytes) = (Progress::begin(), 0, Vec::new());
-    let mut scan = Scan::new(clerk, first).map_err(plainly)?;
     let written = loop {
         match scan.next_items_unless(|| interrupts.came()) {
             Ok(None) => break Err(Failure::Stopped(interrupts.last())),

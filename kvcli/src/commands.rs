@@ -173,7 +173,7 @@ fn get(key: OsString, stale: bool, settings: &Settings) -> Result<(), Failure> {
 fn get_many(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failure> {
     let stored = keys.iter().map(|key| stored_key(settings, key)).collect::<Result<Vec<_>, _>>()?;
     let mut clerk = clerk(settings)?;
-    let Answer::Page(mut page) = calls::run(&mut clerk, Ask::GetMany { keys: stored, stale }, settings, |_| String::new())? else {
+    let Answer::Page { mut page, .. } = calls::run(&mut clerk, Ask::GetMany { keys: stored, stale }, settings, |_| String::new())? else {
         unreachable!("a read of several keys is answered by a page")
     };
     if stale {

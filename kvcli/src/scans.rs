@@ -3,7 +3,8 @@
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 
-use clerk::{Answer, Ask, Clerk, ClerkError, Item, Page, Range, Scan};
+use clerk::{Answer, Ask, ClerkError, Item, Range, Scan};
+use raft::ClusterId;
 
 use crate::calls;
 use crate::cli::{Mode, RangeArgs, ScanArgs};
@@ -55,12 +56,12 @@ pub(crate) fn stream(
     mut write: impl FnMut(&mut Vec<u8>, &[Item]) -> io::Result<()>,
 ) -> Result<Streamed, Failure> {
     let stale = range.stale;
-    begin(range, settings, |clerk, first, interrupts| {
+    begin(range, settings, |scan, _, interrupts| {
         if stale {
-            output::age(&mut io::stderr(), settings.mode, first.position, first.age_ms)?;
+            output::age(&mut io::stderr(), settings.mode, scan.position(), scan.age_ms())?;
         }
-        let mut streamed = Streamed { position: first.position, count: 0 };
-        print(clerk, first, settings, interrupts, |out, page| {
+        let mut streamed = Streamed { position: scan.position(), count: 0 };
+        print(scan, settings, interrupts, |out, page| {
             streamed.count += page.len() as u64;
             write(out, page)
         })?;
@@ -68,32 +69,32 @@ pub(crate) fn stream(
     })
 }
 
-/// Reads the first page, and passes it to `go_on`. Meanwhile signals are caught.
+/// Reads the first page, and passes the scan and the id of its cluster to `go_on`. Meanwhile signals are caught.
 pub(crate) fn begin<T>(
     range: Range,
     settings: &Settings,
-    go_on: impl FnOnce(&mut Clerk, Page, &Interrupts) -> Result<T, Failure>,
+    go_on: impl FnOnce(Scan<'_>, ClusterId, &Interrupts) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Page(first) = calls::run(&mut clerk, Ask::Scan(settings.namespace.range(range)), settings, |_| String::new())? else {
+    let Answer::Page { page, next } = calls::run(&mut clerk, Ask::Scan(settings.namespace.range(range)), settings, |_| String::new())?
+    else {
         unreachable!("a scan is answered by a page")
     };
     let interrupts = Interrupts::catch()?;
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
-    let done = go_on(&mut clerk, first, &interrupts);
+    let cluster_id = clerk.cluster_id().expect("a server has answered");
+    let done = Scan::new(&mut clerk, page, next).map_err(plainly).and_then(|scan| go_on(scan, cluster_id, &interrupts));
     clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     done
 }
 
 fn print(
-    clerk: &mut Clerk,
-    first: Page,
+    mut scan: Scan<'_>,
     settings: &Settings,
     interrupts: &Interrupts,
     mut write: impl FnMut(&mut Vec<u8>, &[Item]) -> io::Result<()>,
 ) -> Result<(), Failure> {
     let (mut count, mut last_key) = (0, Vec::new());
-    let mut scan = Scan::new(clerk, first).map_err(plainly)?;
     loop {
         let items = scan.next_items_unless(|| interrupts.came()).map_err(|error| cut_short(error, count, &last_key))?;
         let Some(mut items) = items else { return Err(Failure::Stopped(interrupts.last())) };

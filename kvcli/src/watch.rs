@@ -33,7 +33,7 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
     let no_keys = Ask::GetMany { keys: Vec::new(), stale: false };
-    let Answer::Page(Page { position, .. }) = calls::run(&mut clerk, no_keys, settings, |_| String::new())? else {
+    let Answer::Page { page: Page { position, .. }, .. } = calls::run(&mut clerk, no_keys, settings, |_| String::new())? else {
         unreachable!("a read of several keys is answered by a page")
     };
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;

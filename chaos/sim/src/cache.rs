@@ -172,7 +172,7 @@ impl Cache {
     pub(crate) fn learn(&mut self, ask: &Ask, outcome: &Result<Answer, ClerkError>) {
         match (ask, outcome) {
             (Ask::Get { key }, Ok(Answer::Value { value, position })) => self.upkeep.has_read(*position, key.clone(), value.clone()),
-            (Ask::Scan(range), Ok(Answer::Page(page))) if *range == Range::prefix(self.prefix) => {
+            (Ask::Scan(range), Ok(Answer::Page { page, .. })) if *range == Range::prefix(self.prefix) => {
                 self.upkeep.has_read_all(page.position, page.items.clone());
             }
             _ => {}

@@ -243,16 +243,16 @@ impl World {
         let record = &mut self.clerks.calls[place];
         let outcome = match outcome {
             // A scan is one call, even if it takes several pages.
-            Ok(Answer::Page(mut page)) => {
+            Ok(Answer::Page { mut page, next }) => {
                 self.report.pages += 1;
                 record.items.append(&mut page.items);
-                if let Some(cursor) = page.next {
+                if let Some(cursor) = next {
                     let timeout_us = record.deadline_us.saturating_sub(self.now_us);
                     let next = clerk.core.submit(self.now_us, Ask::ScanNext { cursor }, timeout_us);
                     clerk.in_flight.insert(next, place);
                     return;
                 }
-                Ok(Answer::Page(Page { items: std::mem::take(&mut record.items), ..page }))
+                Ok(Answer::Page { page: Page { items: std::mem::take(&mut record.items), ..page }, next })
             }
             outcome => outcome,
         };

@@ -96,7 +96,7 @@ impl World {
                 report.longest_value = report.longest_value.max(value.as_ref().map_or(0, |value| value.value.len()));
                 self.clerks.asks.saw(key, value.as_ref().map(|value| (&value.value[..], value.version)));
             }
-            Ok(Answer::Page(page)) => {
+            Ok(Answer::Page { page, .. }) => {
                 report.scans += 1;
                 let shown = page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version));
                 let differs = match &call.ask {
@@ -323,19 +323,19 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             _,
         ) => return None,
         (Ask::Get { key }, _) if is_leased(key) => return None,
-        (Ask::Scan(_), Some(Ok(Answer::Page(page)))) if page.items.iter().any(|item| is_leased(&item.key)) => return None,
+        (Ask::Scan(_), Some(Ok(Answer::Page { page, .. }))) if page.items.iter().any(|item| is_leased(&item.key)) => return None,
         (Ask::Transaction(transaction), _) if transaction.borrow().writes().all(|write| is_leased(write.key())) => return None,
         (Ask::Get { key }, Some(Ok(Answer::Value { value, position }))) => {
             let answer = Told::Value(value.as_ref().map(|value| as_read(key, &value.value)));
             let version = value.as_ref().map_or(0, |value| value.version);
             Op { version: Some(version), ..op(Asked::Get { key: shorten(key) }).ok(returned_ns?, answer).at(position.0) }
         }
-        (Ask::Scan(range), Some(Ok(Answer::Page(page)))) => {
+        (Ask::Scan(range), Some(Ok(Answer::Page { page, .. }))) => {
             let asked = Asked::Scan { from: Some(shorten(&range.from)), to: range.to.as_deref().map(shorten), limit: range.limit };
             let items = page.items.iter().map(|item| (shorten(&item.key), as_read(&item.key, &item.value))).collect();
             op(asked).ok(returned_ns?, Told::List(items)).at(page.position.0)
         }
-        (Ask::GetMany { keys, .. }, Some(Ok(Answer::Page(page)))) => {
+        (Ask::GetMany { keys, .. }, Some(Ok(Answer::Page { page, .. }))) => {
             let items: BTreeMap<_, _> = page.items.iter().map(|item| (shorten(&item.key), as_read(&item.key, &item.value))).collect();
             let asked = Asked::GetMany { keys: keys.iter().map(|key| shorten(key)).collect() };
             op(asked).ok(returned_ns?, Told::List(items.into_iter().collect())).at(page.position.0)

@@ -152,7 +152,7 @@ impl World {
         let position = |call: &Call| match &call.outcome {
             Some(Ok(Answer::Written(written))) => Some(written.position),
             Some(Ok(Answer::Value { position, .. } | Answer::StaleValue { position, .. })) => Some(*position),
-            Some(Ok(Answer::Page(page))) => Some(page.position),
+            Some(Ok(Answer::Page { page, .. })) => Some(page.position),
             _ => None,
         };
         self.remove_clerks();

@@ -71,7 +71,7 @@ impl Ended {
                 let answer = Answer::Value(value.map(|value| as_read(read, &value.value)));
                 Ended { position: Some(position.0), version: Some(version), ..Ended::of(Outcome::Ok(answer)) }
             }
-            Ok(clerk::Answer::Page(page)) => {
+            Ok(clerk::Answer::Page { page, .. }) => {
                 let versions = page.items.iter().map(|item| item.version).collect();
                 let items = page.items.into_iter().map(|item| (shorten(&item.key), as_read(&item.key, &item.value))).collect();
                 Ended { position: Some(page.position.0), versions, ..Ended::of(Outcome::Ok(Answer::List(items))) }

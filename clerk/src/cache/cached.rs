@@ -14,7 +14,7 @@ use wire::{Item, KeyWrite, OwnedTransaction, Value, WriteOutcome, limits};
 use super::content::Memory;
 use super::thread::{BufferEvent, Call, Request, Thread, now_us};
 use super::upkeep::Upkeep;
-use crate::answer::{Answer, Page};
+use crate::answer::Answer;
 use crate::ask::Ask;
 use crate::clerk::{Clerk, Reading, local};
 use crate::error::ClerkError;
@@ -135,7 +135,7 @@ impl Cached {
             return Ok(Listing { items, position });
         }
         match self.call(Call::Plain(Ask::Scan(range)))? {
-            Answer::Page(Page { items, position, .. }) => Ok(Listing { items, position }),
+            Answer::Page { page, .. } => Ok(Listing { items: page.items, position: page.position }),
             _ => unreachable!("the core answers what was asked"),
         }
     }
@@ -204,7 +204,7 @@ impl Keys for Cached {
             return Ok(keys.into_iter().zip(found).filter_map(|(key, reading)| Some((key, reading.value?.version))).collect());
         }
         match self.call(Call::Plain(Ask::GetMany { keys, stale: false }))? {
-            Answer::Page(page) => Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect()),
+            Answer::Page { page, .. } => Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect()),
             _ => unreachable!("the core answers what was asked"),
         }
     }

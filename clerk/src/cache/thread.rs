@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use nix::sys::eventfd::EventFd;
 use raft::Index;
-use wire::{Condition, Item, OwnedTransaction, WriteOutcome, limits};
+use wire::{Condition, Item, OwnedTransaction, Page, WriteOutcome, limits};
 
 use super::upkeep::{Job, Upkeep};
-use crate::answer::{Answer, Page};
+use crate::answer::Answer;
 use crate::ask::Ask;
 use crate::clerk::Clerk;
 use crate::core::CallNumber;
@@ -168,15 +168,15 @@ impl Thread {
         // A caller that does not wait any more needs no answer.
         match (pending, outcome) {
             (PendingCall::Job(job), outcome) => self.upkeep.finished(now_us(), job, &outcome),
-            (PendingCall::Scan(range, mut items, answer), Ok(Answer::Page(page))) => {
+            (PendingCall::Scan(range, mut items, answer), Ok(Answer::Page { page, next })) => {
                 items.extend(page.items);
-                if let Some(cursor) = page.next {
+                if let Some(cursor) = next {
                     return self.submit(Ask::ScanNext { cursor }, PendingCall::Scan(range, items, answer));
                 }
                 if range == Range::prefix(&self.prefix[..]) {
                     self.upkeep.has_read_all(page.position, items.clone());
                 }
-                drop(answer.send(Ok(Answer::Page(Page { items, ..page }))));
+                drop(answer.send(Ok(Answer::Page { page: Page { items, ..page }, next })));
             }
             (PendingCall::Plain(Ask::Get { key }, answer), Ok(Answer::Value { value, position })) => {
                 self.upkeep.has_read(position, key, value.clone());

@@ -123,7 +123,7 @@ impl Walk {
                 (Ok(Answer::Written(_)), Some(truth)) => assert!(truth.done, "a false success"),
                 (Ok(Answer::Value { .. }), None) => assert_eq!(*kind, Kind::Get),
                 (Ok(Answer::StaleValue { .. }), None) => assert_eq!(*kind, Kind::GetStale),
-                (Ok(Answer::Page(_)), None) => assert!(matches!(kind, Kind::Scan | Kind::ScanNext)),
+                (Ok(Answer::Page { .. }), None) => assert!(matches!(kind, Kind::Scan | Kind::ScanNext)),
                 (Err(ClerkError::ScanLost { .. }), None) => assert_eq!(*kind, Kind::ScanNext, "a first page is asked for elsewhere"),
                 (Err(ClerkError::NotDone { .. }), Some(truth)) => {
                     assert!(!truth.done && truth.open_attempts == 0, "not done, but {truth:?}");
@@ -198,7 +198,7 @@ impl Walk {
 
     fn cursor(&self) -> Option<Cursor> {
         self.script.finished.values().rev().find_map(|outcome| match outcome {
-            Ok(Answer::Page(page)) => page.next,
+            Ok(Answer::Page { next, .. }) => *next,
             _ => None,
         })
     }

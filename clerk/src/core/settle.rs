@@ -5,7 +5,7 @@ use wire::{BusyReason, RejectedReason, Reply, Request, WriteOutcome};
 use super::call::{Attempt, AttemptKind, Call, Phase};
 use super::servers::ServerId;
 use super::sessions::CallSlot;
-use super::{Action, Answer, CallNumber, Core, Cursor, Page, RequestId};
+use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
 use crate::ask::Ask;
 use crate::error::ClerkError;
 use crate::reason::Reason;
@@ -34,8 +34,7 @@ impl Core {
                 self.sessions.learn(page.position);
                 let connection = self.servers.get(id).link.connection().filter(|_| !page.last);
                 let next = connection.map(|connection| Cursor { connection, scan: page.scan });
-                let wire::Page { items, position, age_ms, .. } = page;
-                self.finish(number, Ok(Answer::Page(Page { items, position, age_ms, next })));
+                self.finish(number, Ok(Answer::Page { page, next }));
             }
             (Ask::Scan(_) | Ask::ScanNext { .. }, Reply::ScanLost) => self.go_on(number, request, id, Reason::ScanLost),
             (Ask::Watch { .. }, Reply::Changes { position, changes }) => {

@@ -89,7 +89,7 @@ fn number(value: Option<Vec<u8>>) -> u64 {
 /// The numbers under two keys at one position.
 fn both(clerk: &mut Clerk) -> [u64; 2] {
     let call = clerk.submit(Ask::GetMany { keys: vec![b"app/a".to_vec(), b"app/b".to_vec()], stale: false }, WAIT_MAX);
-    let Answer::Page(page) = clerk.wait(call).expect("it serves") else { panic!("a page answers it") };
+    let Answer::Page { page, .. } = clerk.wait(call).expect("it serves") else { panic!("a page answers it") };
     ["app/a", "app/b"].map(|key| number(page.items.iter().find(|item| item.key == key.as_bytes()).map(|item| item.value.clone())))
 }
 

@@ -127,7 +127,7 @@ fn scan(cluster: &mut Cluster, clerk: ClerkId, client: usize) -> Vec<Vec<u8>> {
 
 fn values(answer: &Answer) -> Vec<Vec<u8>> {
     match answer {
-        Answer::Page(page) => page.items.iter().map(|item| item.value.clone()).collect(),
+        Answer::Page { page, .. } => page.items.iter().map(|item| item.value.clone()).collect(),
         other => panic!("{other:?} answers no scan"),
     }
 }

@@ -72,7 +72,8 @@ fn perform(cached: &Cached, call: &mut Call) -> Ended {
         Call::Get { key } => cached.get(key).map(|Reading { value, position }| clerk::Answer::Value { value, position }),
         Call::Scan { from: Some(from), to, .. } => {
             let range = Range { from: from.clone(), to: to.clone(), ..Range::default() };
-            cached.scan(range).map(|Listing { items, position }| clerk::Answer::Page(Page { items, position, age_ms: None, next: None }))
+            let page = |Listing { items, position }| Page { scan: 0, position, age_ms: None, last: true, items };
+            cached.scan(range).map(|listing| clerk::Answer::Page { page: page(listing), next: None })
         }
         Call::Put { key, value } => cached.put(key, value).map(written),
         Call::Delete { key } => cached.delete(key).map(written),

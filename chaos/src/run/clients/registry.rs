@@ -112,7 +112,7 @@ impl Client {
         let call_ns = now_ns(self.options.start);
         let call = clerk.submit(ask, self.options.timeout);
         match clerk.wait(call) {
-            Ok(Answer::Page(page)) => {
+            Ok(Answer::Page { page, .. }) => {
                 let what = EventKind::Read { key, found: page.items.iter().map(found).collect() };
                 self.tell((!is_stale).then_some(call_ns), Some(page.position.0), what)
             }

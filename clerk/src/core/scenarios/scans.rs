@@ -8,7 +8,7 @@ fn scan(stale: bool) -> Ask {
 
 fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
     match answer {
-        Ok(Answer::Page(Page { next: Some(cursor), .. })) => cursor,
+        Ok(Answer::Page { next: Some(cursor), .. }) => cursor,
         other => panic!("{other:?}"),
     }
 }
@@ -31,7 +31,7 @@ fn a_scan_stays_on_its_node_until_the_last_page() {
     assert_eq!((seen.connection, &seen.what), (n1, &What::ScanNext(7)));
     script.reply(&seen, &page("a2", true));
     match script.outcome(call) {
-        Ok(Answer::Page(Page { items, position, next: None, .. })) => {
+        Ok(Answer::Page { page: wire::Page { items, position, .. }, next: None }) => {
             assert_eq!((items[0].key.as_slice(), position), (&b"a2"[..], Index(20)))
         }
         other => panic!("{other:?}"),
@@ -50,7 +50,7 @@ fn a_missing_first_page_is_requested_from_another_node() {
     script.welcome("n3:1", None);
     let seen = script.take();
     script.reply(&seen, &page("a1", true));
-    assert!(matches!(script.outcome(call), Ok(Answer::Page(Page { next: None, .. }))));
+    assert!(matches!(script.outcome(call), Ok(Answer::Page { next: None, .. })));
 }
 
 #[test]
