@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 
-use raft::Index;
+use raft::{Index, TERM_AND_INDEX_LIMIT};
 
 use crate::codec::{DecodeError, Field, Reader};
 use crate::key::validate_key;
@@ -171,6 +171,13 @@ pub struct OwnedTransaction {
 impl OwnedTransaction {
     /// Adds a check.
     pub fn check(&mut self, key: &[u8], condition: Condition<'_>) {
+        // A higher index cannot be decoded. No log reaches this one either, so the check means the same.
+        let highest = Index(TERM_AND_INDEX_LIMIT - 1);
+        let condition = match condition {
+            Condition::UnchangedSince(index) => Condition::UnchangedSince(index.min(highest)),
+            Condition::Locked(token) => Condition::Locked(token.min(highest)),
+            other => other,
+        };
         add(&mut self.checks, &Check { key, condition });
     }
 
@@ -294,6 +301,14 @@ mod tests {
         for len in 0..bytes.len() {
             assert!(Command::decode(&bytes[..len]).is_err(), "{len}");
         }
+    }
+
+    #[test]
+    fn a_check_may_name_any_index() {
+        let mut transaction = OwnedTransaction::default();
+        transaction.check(b"k", Condition::UnchangedSince(Index(u64::MAX)));
+        transaction.check(b"k", Condition::Locked(Index(TERM_AND_INDEX_LIMIT)));
+        assert_eq!(transaction.borrow().validate(), Ok(()));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::codec::{DecodeError, Field, Many, Name, Reader, Secret};
 use crate::key::prefix_end;
-use crate::limits::KEY_LEN_MAX;
+use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
 use crate::reasons::RejectedReason;
 
 /// The secret of a user. It travels in greetings only; the cluster keeps its hash.
@@ -170,7 +170,11 @@ impl<'a> UserOp<'a> {
     }
 
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
-        if self.prefix().len() > KEY_LEN_MAX { Err(RejectedReason::KeyTooLong) } else { Ok(()) }
+        if self.prefix().len() > KEY_LEN_MAX {
+            return Err(RejectedReason::KeyTooLong);
+        }
+        // Only a client meets a longer name: it cannot be encoded.
+        if self.name().len() > NAME_LEN_MAX { Err(RejectedReason::TooLarge) } else { Ok(()) }
     }
 }
 
