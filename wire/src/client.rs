@@ -3,11 +3,13 @@
 use raft::{Index, NodeId};
 
 use crate::codec::{Address, DecodeError, Explanation, Field, Later, Many, Name, Reader, Reason, Rest, Variants};
+use crate::command::CallId;
 use crate::frame::{Frame, encode_frame};
 use crate::hello::{MemberAddress, write_later_fields};
 use crate::kind::Kind;
 use crate::lease::{KeyLease, LeaseStatus};
 use crate::lock::{ClaimState, LockClaim};
+use crate::owned_op::OwnedOp;
 use crate::page::Page;
 use crate::reasons::{BusyReason, RejectedReason};
 use crate::status::NodeStatus;
@@ -405,6 +407,15 @@ pub fn encode_request(request_id: u64, request: &Request<'_>, out: &mut Vec<u8>)
     encode_frame(out, Kind::Request, |out| {
         u64::write(&request_id, out);
         Request::write(request, out);
+    });
+}
+
+/// Appends the frame of a `Request::Write`. The command is encoded in place, which saves a copy of the value.
+pub fn encode_write_request(request_id: u64, call: &CallId, op: &OwnedOp, out: &mut Vec<u8>) {
+    encode_frame(out, Kind::Request, |out| {
+        u64::write(&request_id, out);
+        Request::write(&Request::Write { command: &[] }, out);
+        op.encode_write(call, out);
     });
 }
 

@@ -247,7 +247,7 @@ impl<'a> Command<'a> {
 }
 
 /// Most commands are shorter than this, so memory is reserved once instead of for each field.
-const SHORT_COMMAND_LEN: usize = 128;
+pub(crate) const SHORT_COMMAND_LEN: usize = 128;
 
 /// Appends the payload of a write, as in `Request::Write`.
 pub fn encode_write(call: &CallId, op: &Op<'_>, out: &mut Vec<u8>) {

@@ -48,6 +48,7 @@ mod level; // the level of a cluster
 pub mod limits; // limits of all input, with their reasons
 pub mod lock; // named locks
 mod member; // members, and what they announce
+mod owned_op; // an operation that owns its keys and values
 pub mod page; // keys with their values, as of one position
 pub mod peer; // messages between nodes
 pub mod reasons; // why a node refuses a request
@@ -58,7 +59,7 @@ pub mod watch; // changes of keys
 
 pub use client::{
     MemberChange, Reply, Request, RequestError, Scan, Value, WriteOutcome, Written, decode_reply, decode_request, encode_reply,
-    encode_request,
+    encode_request, encode_write_request,
 };
 pub use codec::DecodeError;
 pub use command::{
@@ -76,6 +77,7 @@ pub use key::prefix_end;
 pub use kind::Kind;
 pub use lease::{KeyLease, LeaseId, LeaseOp, LeaseStatus, NewLease};
 pub use lock::{ClaimState, LockClaim, LockOp};
+pub use owned_op::OwnedOp;
 pub use page::{Item, Page};
 pub use peer::{PeerFrame, decode_peer, encode_peer, encode_ping, encode_pong, encode_progress, encode_raft};
 pub use reasons::{BusyReason, RejectedReason};
