@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use raft::{ClusterId, Index, NodeId};
 pub use tls::Client as Tls;
-use wire::{AccessToken, LeaseId, LeaseOp, LeaseStatus, MemberChange, NewLease, NodeStatus, SessionId, Value, WriteOutcome, Written};
+use wire::{
+    AccessToken, Expect, LeaseId, LeaseOp, LeaseStatus, MemberChange, NewLease, NodeStatus, Op, SessionId, Value, WriteOutcome, Written,
+};
 
-use crate::ask::{Ask, Expectation};
+use crate::ask::Ask;
 use crate::core::{Answer, CallNumber, Core, CoreConfig, Timeouts};
 use crate::error::ClerkError;
 use crate::overview::{Answers, Overview};
@@ -90,65 +92,65 @@ impl Clerk {
     }
 
     /// Sets the value of `key`.
-    pub fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Result<Written, ClerkError> {
-        self.write(Ask::Put { key: key.into(), value: value.into() })
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
+        self.write(Op::Put { key: key.as_ref(), value: value.as_ref() })
     }
 
     /// Appends `value` to the value of `key`. A missing key counts as empty.
-    pub fn append(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Result<Written, ClerkError> {
-        self.write(Ask::Append { key: key.into(), value: value.into() })
+    pub fn append(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
+        self.write(Op::Append { key: key.as_ref(), value: value.as_ref() })
     }
 
     /// Deletes `key`. `Written::outcome` tells whether it existed.
-    pub fn delete(&mut self, key: impl Into<Vec<u8>>) -> Result<Written, ClerkError> {
-        self.write(Ask::Delete { key: key.into() })
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
+        self.write(Op::Delete { key: key.as_ref() })
     }
 
     /// Deletes all keys that begin with `prefix`, at one position, however many. Returns how many there were.
-    pub fn delete_prefix(&mut self, prefix: impl Into<Vec<u8>>) -> Result<u64, ClerkError> {
-        match self.write(Ask::DeletePrefix { prefix: prefix.into() })?.outcome {
+    pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> Result<u64, ClerkError> {
+        match self.write(Op::DeletePrefix { prefix: prefix.as_ref() })?.outcome {
             WriteOutcome::DeletedMany(count) => Ok(count),
             _ => unreachable!("the core answers what was asked"),
         }
     }
 
     /// Sets the value of `key` if it is as expected. `Written::outcome` tells whether it was.
-    pub fn cas(&mut self, key: impl Into<Vec<u8>>, expect: Expectation, value: impl Into<Vec<u8>>) -> Result<Written, ClerkError> {
-        self.write(Ask::Cas { key: key.into(), expect, value: value.into() })
+    pub fn cas(&mut self, key: impl AsRef<[u8]>, expect: Expect<'_>, value: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
+        self.write(Op::Cas { key: key.as_ref(), expect, value: value.as_ref() })
     }
 
     /// Adds `amount` to the number in decimal text under `key`. A missing key counts as 0. `Written::outcome` has the sum, or the reason why there is
     /// none.
-    pub fn incr(&mut self, key: impl Into<Vec<u8>>, amount: i64) -> Result<Written, ClerkError> {
-        self.write(Ask::Incr { key: key.into(), amount })
+    pub fn incr(&mut self, key: impl AsRef<[u8]>, amount: i64) -> Result<Written, ClerkError> {
+        self.write(Op::Incr { key: key.as_ref(), amount })
     }
 
     /// Sets the value of `key`, which is deleted when its lease ends. A lease of its own has the position of the result as its id.
     /// `WriteOutcome::LeaseNotFound`: nothing was written.
     pub fn put_leased(
         &mut self,
-        key: impl Into<Vec<u8>>,
-        value: impl Into<Vec<u8>>,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
         lease: impl Into<NewLease>,
     ) -> Result<Written, ClerkError> {
-        self.write(Ask::PutLeased { key: key.into(), expect: None, lease: lease.into(), value: value.into() })
+        self.write(Op::PutLeased { key: key.as_ref(), expect: None, lease: lease.into(), value: value.as_ref() })
     }
 
     /// Grants a lease, which ends `ttl` after its last renewal, with all keys that were written under it. It never ends early; after the loss of a
     /// leader it may end later.
     pub fn grant_lease(&mut self, ttl: Duration) -> Result<LeaseId, ClerkError> {
-        let written = self.write(Ask::Lease(LeaseOp::Grant { ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }))?;
+        let written = self.write(Op::Lease(LeaseOp::Grant { ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }))?;
         Ok(LeaseId::granted_at(written.position))
     }
 
     /// Renews a lease: its TTL restarts, no earlier than the start of this call. Returns false if it does not exist, or has ended.
     pub fn keep_lease(&mut self, lease: LeaseId) -> Result<bool, ClerkError> {
-        Ok(self.write(Ask::Lease(LeaseOp::Keep { lease }))?.outcome != WriteOutcome::LeaseNotFound)
+        Ok(self.write(Op::Lease(LeaseOp::Keep { lease }))?.outcome != WriteOutcome::LeaseNotFound)
     }
 
     /// Ends a lease, and deletes its keys. Returns false if it does not exist, or has ended.
     pub fn revoke_lease(&mut self, lease: LeaseId) -> Result<bool, ClerkError> {
-        Ok(self.write(Ask::Lease(LeaseOp::Revoke { lease }))?.outcome != WriteOutcome::LeaseNotFound)
+        Ok(self.write(Op::Lease(LeaseOp::Revoke { lease }))?.outcome != WriteOutcome::LeaseNotFound)
     }
 
     /// All leases, by id.
@@ -293,8 +295,8 @@ impl Clerk {
         Ok(())
     }
 
-    pub(crate) fn write(&mut self, ask: Ask) -> Result<Written, ClerkError> {
-        let call = self.submit(ask, self.options.timeout);
+    pub(crate) fn write(&mut self, op: Op<'_>) -> Result<Written, ClerkError> {
+        let call = self.submit(op.into(), self.options.timeout);
         self.wait_written(call)
     }
 

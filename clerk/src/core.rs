@@ -396,7 +396,7 @@ impl Core {
     fn send(&mut self, number: CallNumber, id: ServerId) {
         let Some(connection) = self.servers.get(id).link.connection() else { return };
         let Some(call) = self.calls.get_mut(&number) else { return };
-        if call.ask.op().is_some() && call.slot.is_none() {
+        if matches!(call.ask, Ask::Write(_)) && call.slot.is_none() {
             call.slot = self.sessions.assign();
             if call.slot.is_none() {
                 call.phase = Phase::Queued;
@@ -406,15 +406,13 @@ impl Core {
         let request = RequestId(self.next_request);
         self.next_request += 1;
         let mut bytes = Vec::new();
-        match (&call.ask, call.ask.op(), call.slot) {
-            (_, Some(op), Some(slot)) => {
-                let mut command = Vec::new();
+        match (&call.ask, call.slot) {
+            (Ask::Write(op), Some(slot)) => {
                 let id = match call.resumed {
                     Some(Purpose::Load) => Sessions::fence_id(slot),
                     Some(Purpose::Write) | None => self.sessions.call_id(slot),
                 };
-                wire::encode_write(&id, &op, &mut command);
-                wire::encode_request(request.0, &Request::Write { command: &command }, &mut bytes);
+                wire::encode_write_request(request.0, &id, op, &mut bytes);
             }
             (Ask::Get { key }, ..) => wire::encode_request(request.0, &Request::Get { key }, &mut bytes),
             (Ask::GetStale { key }, ..) => wire::encode_request(request.0, &Request::GetStale { key }, &mut bytes),

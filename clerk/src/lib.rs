@@ -7,7 +7,7 @@
 //! It never retries a write under a new number if the first may have taken effect, and never confuses *unknown* with *not done*.
 //!
 //! ```no_run
-//! use clerk::{Clerk, ClerkError, Expectation, Options, Range, Update, WatchOptions};
+//! use clerk::{Clerk, ClerkError, Expect, Options, Range, Update, WatchOptions};
 //!
 //! let mut clerk = Clerk::new(["127.0.0.1:7117"], Options::default())?;
 //! clerk.put("greeting", "hello")?;
@@ -16,7 +16,7 @@
 //! assert_eq!(reading.value.map(|value| value.value), Some(b"hello, world".to_vec()));
 //!
 //! // Only if the key has not changed since.
-//! let swapped = clerk.cas("greeting", Expectation::Version(2), "goodbye")?;
+//! let swapped = clerk.cas("greeting", Expect::Version(2), "goodbye")?;
 //! println!("{:?}, now at version {}", swapped.outcome, swapped.version);
 //!
 //! let visits = clerk.incr("visits", 1)?.outcome;
@@ -70,7 +70,7 @@ pub mod transaction; // several keys at once, all or nothing
 pub mod watch; // changes of keys, as they happen
 
 pub use answer::Answer;
-pub use ask::{Ask, Expectation, UserChange};
+pub use ask::Ask;
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use clerk::{Clerk, DEFAULT_TIMEOUT, Options, Reading, StaleReading, Tls};
 pub use core::CallNumber;
@@ -86,6 +86,6 @@ pub use token::{Purpose, Token};
 pub use transaction::Transaction;
 pub use watch::{Follow, Update, Watch, WatchOptions};
 pub use wire::{
-    AccessToken, Change, ChangeKind, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange, MemberRole, NewLease, Page, Value,
-    WriteOutcome, Written,
+    AccessToken, Change, ChangeKind, Expect, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange, MemberRole, NewLease, Op, Page,
+    Value, WriteOutcome, Written,
 };

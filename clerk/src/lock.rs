@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use raft::Index;
-use wire::{ClaimState, LeaseId, LeaseOp, LockClaim, NewLease, WriteOutcome};
+use wire::{ClaimState, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Op, WriteOutcome};
 
 use crate::ask::Ask;
 use crate::clerk::Clerk;
@@ -84,7 +84,7 @@ impl Clerk {
     /// Claims a lock, and does not wait until it is held.
     pub fn claim_lock(&mut self, name: impl Into<Vec<u8>>, shared: bool, ttl: Duration) -> Result<Lock, ClerkError> {
         let (name, renewed) = (name.into(), Some(since_boot()));
-        let written = self.write(Ask::ClaimLock { name: name.clone(), shared, lease: NewLease::from(ttl) })?;
+        let written = self.write(Op::Lock(LockOp::Claim { name: &name, shared, lease: NewLease::from(ttl) }))?;
         Ok(Lock { name, shared, token: written.position, ttl, renewed, is_held: written.outcome == WriteOutcome::Done })
     }
 
@@ -130,7 +130,7 @@ impl Clerk {
         }
         let began = since_boot();
         let lease = LeaseId::granted_at(lock.token); // it was granted with the claim
-        let call = self.submit(Ask::Lease(LeaseOp::Keep { lease }), self.options.timeout.min(lock.left()).min(wait));
+        let call = self.submit(Op::Lease(LeaseOp::Keep { lease }).into(), self.options.timeout.min(lock.left()).min(wait));
         match self.wait_for(call, Duration::MAX) {
             Ok(Some(Answer::Written(written))) => lock.renewed = (written.outcome != WriteOutcome::LeaseNotFound).then_some(began),
             Ok(_) => self.forget(call),
@@ -143,7 +143,7 @@ impl Clerk {
     /// Releases a lock, or stops waiting for it. Returns false if it had ended before.
     pub fn unlock(&mut self, lock: Lock) -> Result<bool, ClerkError> {
         let timeout = self.options.timeout.min(lock.left().max(LOOK_AGAIN)); // after that it has ended anyway
-        let call = self.submit(Ask::ReleaseLock { name: lock.name, token: lock.token }, timeout);
+        let call = self.submit(Op::Lock(LockOp::Release { name: &lock.name, token: lock.token }).into(), timeout);
         Ok(self.wait_written(call)?.outcome != WriteOutcome::ClaimNotFound)
     }
 

@@ -22,8 +22,7 @@ use std::str::FromStr;
 
 use data_encoding::BASE32_NOPAD_NOCASE as BASE32;
 use raft::{ClusterId, Index};
-use wire::checksum;
-use wire::command::{Op, SessionId};
+use wire::{SessionId, checksum};
 
 use crate::ask::Ask;
 
@@ -59,12 +58,12 @@ pub struct Token {
 impl Token {
     /// Whether the token belongs to this call.
     pub fn is_of(&self, ask: &Ask) -> bool {
-        ask.op().is_some_and(|op| op_digest(&op) == self.op_digest)
+        Token::digest_of(ask) == Some(self.op_digest)
     }
 
     /// A checksum of the write: see [`Clerk::leave_session`](crate::Clerk::leave_session). `None`: it is a read.
     pub fn digest_of(ask: &Ask) -> Option<u32> {
-        ask.op().map(|op| op_digest(&op))
+        if let Ask::Write(op) = ask { Some(op.checksum()) } else { None }
     }
 }
 
@@ -142,13 +141,6 @@ impl Fields<'_> {
     }
 }
 
-/// Distinguishes writes, so that a token does not settle another one by mistake.
-pub(crate) fn op_digest(op: &Op<'_>) -> u32 {
-    let mut bytes = Vec::new();
-    op.encode(&mut bytes);
-    checksum(&bytes)
-}
-
 fn text_len() -> usize {
     (TOKEN_LEN * 8).div_ceil(5)
 }
@@ -157,7 +149,7 @@ fn text_len() -> usize {
 mod tests {
     use proptest::prelude::*;
 
-    use wire::command::Expect;
+    use wire::{Expect, Op};
 
     use super::*;
 
@@ -237,7 +229,7 @@ mod tests {
         ];
         for (i, a) in ops.iter().enumerate() {
             for (j, b) in ops.iter().enumerate() {
-                assert_eq!(i == j, op_digest(a) == op_digest(b), "{a:?} and {b:?}");
+                assert_eq!(i == j, Token::digest_of(&Ask::from(*a)) == Token::digest_of(&Ask::from(*b)), "{a:?} and {b:?}");
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use wire::{Condition, KeyWrite, OwnedTransaction, RejectedReason, Value, WriteOutcome};
+use wire::{Condition, KeyWrite, Op, OwnedTransaction, RejectedReason, Value, WriteOutcome};
 
 use crate::answer::Answer;
 use crate::ask::Ask;
@@ -120,11 +120,11 @@ impl Keys for Clerk {
     }
 
     fn commit(&mut self, transaction: OwnedTransaction) -> Result<bool, ClerkError> {
-        let ask = Ask::Transaction(transaction);
-        match self.write(ask.clone()) {
+        let op = Op::Transaction(transaction.borrow());
+        match self.write(op) {
             Ok(written) => Ok(written.outcome == WriteOutcome::Committed),
             Err(error) => {
-                self.unsettled = error.resume().is_some().then_some(ask);
+                self.unsettled = error.resume().is_some().then(|| op.into());
                 Err(error)
             }
         }

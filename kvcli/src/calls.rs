@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, CallNumber, Clerk, ClerkError, Overview, Token, Tried, Written};
+use clerk::{Answer, Ask, CallNumber, Clerk, ClerkError, Op, Overview, Token, Tried, Written};
 
 use crate::escape::escape;
 use crate::failure::Failure;
@@ -53,7 +53,8 @@ pub(crate) fn run(clerk: &mut Clerk, ask: Ask, settings: &Settings, finish: impl
 }
 
 /// Makes one write. If it is interrupted or its outcome is unknown, the error has the command that settles it.
-pub(crate) fn settle(settings: &Settings, ask: Ask, name: &str, arguments: &str) -> Result<Written, Failure> {
+pub(crate) fn settle(settings: &Settings, op: Op<'_>, name: &str, arguments: &str) -> Result<Written, Failure> {
+    let ask = Ask::from(op);
     if let Some(token) = settings.resume
         && !token.is_of(&ask)
     {

@@ -3,14 +3,14 @@
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
 
 use crate::bench::{BenchArgs, BenchError, BenchOp};
 use clerk::overview::Row;
-use clerk::{Answer, Ask, ClerkError, Expectation, Reading, Verdict, WriteOutcome, Written};
+use clerk::{Answer, Ask, ClerkError, Expect, Reading, Verdict, WriteOutcome, Written};
 use text::words::quote;
-use wire::MemberRole;
+use wire::{MemberRole, Op};
 
 use crate::backups;
 use crate::calls;
@@ -73,16 +73,16 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
 
 /// `put` and `append`.
 fn put(write: Write, lease: LeaseArgs, settings: &Settings, name: &str) -> Result<(), Failure> {
-    let key = stored_key(settings, &write.key)?; // check the key before reading the value
+    let key = &stored_key(settings, &write.key)?; // check the key before reading the value
     let source = Source::of(&write);
-    let value = source.read()?;
-    let arguments = format!("{}{}", lease.repeat(), source.repeat(&write.key, &value));
-    let ask = match (name, lease.chosen()) {
-        ("append", _) => Ask::Append { key, value },
-        (_, Some(lease)) => Ask::PutLeased { key, expect: None, lease, value },
-        (_, None) => Ask::Put { key, value },
+    let value = &source.read()?;
+    let arguments = format!("{}{}", lease.repeat(), source.repeat(&write.key, value));
+    let op = match (name, lease.chosen()) {
+        ("append", _) => Op::Append { key, value },
+        (_, Some(lease)) => Op::PutLeased { key, expect: None, lease, value },
+        (_, None) => Op::Put { key, value },
     };
-    let written = calls::settle(settings, ask, name, &arguments)?;
+    let written = calls::settle(settings, op, name, &arguments)?;
     has_lease(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))
 }
@@ -103,7 +103,7 @@ fn delete(key: OsString, must_exist: bool, settings: &Settings) -> Result<(), Fa
     }
     arguments += &operand(&key);
     let name = escape(key.as_bytes());
-    let written = calls::settle(settings, Ask::Delete { key: stored }, "delete", &arguments)?;
+    let written = calls::settle(settings, Op::Delete { key: &stored }, "delete", &arguments)?;
     if must_exist && written.outcome == WriteOutcome::NotFound {
         return Err(Failure::No(format!("no such key: {name}")));
     }
@@ -111,24 +111,21 @@ fn delete(key: OsString, must_exist: bool, settings: &Settings) -> Result<(), Fa
 }
 
 fn cas(expected: Expected, lease: LeaseArgs, write: Write, settings: &Settings) -> Result<(), Failure> {
-    let key = stored_key(settings, &write.key)?;
-    let (expect, mut arguments) = match expected {
-        Expected { expect: Some(value), .. } => {
-            let arguments = format!("--expect={}", quote(value.as_bytes()));
-            (Expectation::Value(value.into_vec()), arguments)
-        }
-        Expected { version: Some(version), .. } => (Expectation::Version(version), format!("--version {version}")),
-        Expected { .. } => (Expectation::Absent, "--absent".into()),
+    let key = &stored_key(settings, &write.key)?;
+    let (expect, mut arguments) = match &expected {
+        Expected { expect: Some(value), .. } => (Expect::Value(value.as_bytes()), format!("--expect={}", quote(value.as_bytes()))),
+        Expected { version: Some(version), .. } => (Expect::Version(*version), format!("--version {version}")),
+        Expected { .. } => (Expect::Absent, "--absent".into()),
     };
     let source = Source::of(&write);
-    let value = source.read()?;
-    arguments = format!("{arguments} {}{}", lease.repeat(), source.repeat(&write.key, &value));
+    let value = &source.read()?;
+    arguments = format!("{arguments} {}{}", lease.repeat(), source.repeat(&write.key, value));
     let name = escape(write.key.as_bytes());
-    let ask = match lease.chosen() {
-        Some(lease) => Ask::PutLeased { key, expect: Some(expect), lease, value },
-        None => Ask::Cas { key, expect, value },
+    let op = match lease.chosen() {
+        Some(lease) => Op::PutLeased { key, expect: Some(expect), lease, value },
+        None => Op::Cas { key, expect, value },
     };
-    let written = calls::settle(settings, ask, "cas", &arguments)?;
+    let written = calls::settle(settings, op, "cas", &arguments)?;
     has_lease(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))?;
     match (written.outcome, written.version) {
@@ -141,7 +138,7 @@ fn cas(expected: Expected, lease: LeaseArgs, write: Write, settings: &Settings) 
 fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
     let stored = stored_key(settings, key)?;
     let arguments = format!("{} {amount}", operand(key));
-    let written = calls::settle(settings, Ask::Incr { key: stored, amount }, "incr", &arguments)?;
+    let written = calls::settle(settings, Op::Incr { key: &stored, amount }, "incr", &arguments)?;
     let name = escape(key.as_bytes());
     match written.outcome {
         WriteOutcome::Incremented(_) => say(|out| output::written(out, settings.mode, &written)),

@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, ClerkError, WriteOutcome};
+use clerk::{Answer, ClerkError, WriteOutcome};
 use serde::Serialize;
 use text::table;
-use wire::{LeaseId, LeaseOp, LeaseStatus};
+use wire::{LeaseId, LeaseOp, LeaseStatus, Op};
 
 use crate::calls;
 use crate::cli::{LeaseCommand, Mode, one_word};
@@ -24,7 +24,7 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
     match command {
         LeaseCommand::Grant { ttl } => {
             let op = LeaseOp::Grant { ttl_ms: ms(ttl) };
-            let written = calls::settle(settings, Ask::Lease(op), "lease grant", &one_word(ttl))?;
+            let written = calls::settle(settings, Op::Lease(op), "lease grant", &one_word(ttl))?;
             let lease = written.position.0;
             say(|out| match settings.mode {
                 Mode::Json | Mode::Jsonl => document(out, &Granted { lease, position: lease }),
@@ -39,7 +39,7 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
 }
 
 fn change(lease: LeaseId, op: LeaseOp, name: &str, settings: &Settings) -> Result<(), Failure> {
-    let written = calls::settle(settings, Ask::Lease(op), name, &lease.to_string())?;
+    let written = calls::settle(settings, Op::Lease(op), name, &lease.to_string())?;
     if written.outcome == WriteOutcome::LeaseNotFound {
         return Err(not_found(lease));
     }
@@ -76,7 +76,7 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
     let interrupts = Interrupts::catch()?;
     loop {
         let start = Instant::now();
-        let call = clerk.submit(Ask::Lease(LeaseOp::Keep { lease }), settings.timeout.min(lasts.saturating_sub(started.elapsed())));
+        let call = clerk.submit(Op::Lease(LeaseOp::Keep { lease }).into(), settings.timeout.min(lasts.saturating_sub(started.elapsed())));
         let pause = match clerk.wait(call) {
             Ok(Answer::Written(written)) if written.outcome == WriteOutcome::LeaseNotFound => return Err(not_found(lease)),
             Ok(_) => {

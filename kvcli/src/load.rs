@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Context;
-use clerk::{Answer, Ask, CallNumber, Clerk, ClerkError, Token};
+use clerk::{Answer, Ask, CallNumber, Clerk, ClerkError, Op, Token};
 use nix::sys::signal::Signal;
 use wire::limits::SESSION_WINDOW;
 
@@ -158,7 +158,7 @@ impl Load<'_> {
 
     fn begin(&mut self, number: u64, pair: Pair) {
         let first = self.fence.is_some().then(|| pair.clone());
-        let ask = Ask::Put { key: self.settings.namespace.key(&pair.key), value: pair.value };
+        let ask = Ask::from(Op::Put { key: &self.settings.namespace.key(&pair.key), value: &pair.value });
         let digest = Token::digest_of(&ask).unwrap_or_default();
         let call = match &mut self.fence {
             None => self.clerk.submit(ask, self.settings.timeout),

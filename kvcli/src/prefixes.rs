@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
-use clerk::{Ask, Range, WriteOutcome};
+use clerk::{Op, Range, WriteOutcome};
 use serde::Serialize;
 use text::words::quote;
 
@@ -38,7 +38,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
             arguments += " --must-exist";
         }
         let stored = settings.namespace.key(prefix.as_bytes());
-        let written = calls::settle(settings, Ask::DeletePrefix { prefix: stored }, "delete", &arguments)?;
+        let written = calls::settle(settings, Op::DeletePrefix { prefix: &stored }, "delete", &arguments)?;
         let WriteOutcome::DeletedMany(count) = written.outcome else { unreachable!("the core answers what was asked") };
         ((count, written.position), "deleted")
     };

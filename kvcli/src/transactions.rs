@@ -8,12 +8,12 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
 
 use anyhow::Context as _;
-use clerk::{Ask, ClerkError, Namespace, WriteOutcome};
+use clerk::{ClerkError, Namespace, WriteOutcome};
 use raft::Index;
 use serde::Deserialize;
 use text::words;
 use wire::client::WriteError;
-use wire::{Condition, KeyWrite, LeaseId, NewLease, OwnedTransaction};
+use wire::{Condition, KeyWrite, LeaseId, NewLease, Op, OwnedTransaction};
 
 use crate::byte_order_mark;
 use crate::calls::settle;
@@ -48,7 +48,7 @@ pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failur
         Some(file) => format!("-- {}", words::quote(file.as_os_str().as_bytes())),
         None => "# with the same standard input".to_owned(),
     };
-    let written = settle(settings, Ask::Transaction(transaction), "txn", &again)?;
+    let written = settle(settings, Op::Transaction(transaction.borrow()), "txn", &again)?;
     say(|out| output::written(out, settings.mode, &written))?;
     let name = |names: &[String], number: u16| names.get(usize::from(number)).cloned().unwrap_or_default();
     match written.outcome {

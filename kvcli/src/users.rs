@@ -3,17 +3,17 @@
 mod args; // its options
 
 use std::io::Write;
-use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use clerk::{AccessToken, Answer, Ask, ClerkError, UserChange, WriteOutcome};
+use clerk::{AccessToken, Answer, Ask, ClerkError, WriteOutcome};
 use data_encoding::HEXLOWER;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use text::words::quote;
 use text::{table, text_or_base64};
-use wire::{Grant, Role, User, UserError};
+use wire::{Grant, Op, Role, User, UserError, UserOp};
 
 pub(crate) use self::args::UserArgs;
 use self::args::{RoleArgs, RoleName, UserCommand};
@@ -29,10 +29,14 @@ const COLUMNS: [&str; 3] = ["USER", "TOKEN", "ROLES"];
 pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failure> {
     match command {
         UserCommand::List => list(settings),
-        UserCommand::Add { name } => change(&name, UserChange::Add, "add", settings),
-        UserCommand::Remove { name } => change(&name, UserChange::Remove, "remove", settings),
-        UserCommand::Grant(args) => change(&args.name, UserChange::Grant(grant(&args)?), "grant", settings),
-        UserCommand::Revoke(args) => change(&args.name, UserChange::Revoke(grant(&args)?), "revoke", settings),
+        UserCommand::Add { name } => change(UserOp::Add { name: &name }, "add", settings),
+        UserCommand::Remove { name } => change(UserOp::Remove { name: &name }, "remove", settings),
+        UserCommand::Grant(args) => {
+            change(UserOp::Grant { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "grant", settings)
+        }
+        UserCommand::Revoke(args) => {
+            change(UserOp::Revoke { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "revoke", settings)
+        }
         UserCommand::Token { name, file } => {
             let mut random = [0; 32];
             getrandom::fill(&mut random).map_err(|error| Failure::Local(anyhow::anyhow!("the system has no random bytes: {error}")))?;
@@ -42,7 +46,7 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
                 write_beside(path, &token).with_context(|| format!("cannot write {}; the token is unchanged", path.display()))
             };
             let written = file.as_deref().map(write).transpose().map_err(Failure::Local)?;
-            let position = make(&name, UserChange::SetToken(AccessToken(token.clone()).hash()), "token", settings)?;
+            let position = make(UserOp::SetToken { name: &name, token: AccessToken(token.clone()).hash() }, "token", settings)?;
             if let Some((mut written, path)) = written.zip(file) {
                 written.disable_cleanup(true);
                 let kept = format!("cannot replace {}; the new token is in {}", path.display(), written.path().display());
@@ -64,20 +68,23 @@ fn write_beside(path: &Path, secret: &str) -> std::io::Result<NamedTempFile> {
     Ok(file)
 }
 
-fn grant(args: &RoleArgs) -> Result<Grant, Failure> {
-    let role = match args.role {
+fn role(args: &RoleArgs) -> Role {
+    match args.role {
         RoleName::Read => Role::Read,
         RoleName::Write => Role::Write,
         RoleName::Admin => Role::Admin,
-    };
-    match &args.prefix {
-        None if !args.all => Err(Failure::Usage("for which keys? Add a PREFIX, or --all".to_owned())),
-        prefix => Ok(Grant { role, prefix: prefix.clone().unwrap_or_default().into_vec() }),
     }
 }
 
-fn change(name: &str, change: UserChange, command: &str, settings: &Settings) -> Result<(), Failure> {
-    let position = make(name, change, command, settings)?;
+fn prefix(args: &RoleArgs) -> Result<&[u8], Failure> {
+    match &args.prefix {
+        None if !args.all => Err(Failure::Usage("for which keys? Add a PREFIX, or --all".to_owned())),
+        prefix => Ok(prefix.as_deref().unwrap_or_default().as_bytes()),
+    }
+}
+
+fn change(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<(), Failure> {
+    let position = make(op, command, settings)?;
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => document(out, &Changed { position }),
         _ => Ok(()),
@@ -85,14 +92,15 @@ fn change(name: &str, change: UserChange, command: &str, settings: &Settings) ->
 }
 
 /// Changes a user, and returns the position. A change can be repeated, so one of unknown outcome needs no token to settle it.
-fn make(name: &str, change: UserChange, command: &str, settings: &Settings) -> Result<u64, Failure> {
-    let what = match &change {
-        UserChange::Grant(grant) | UserChange::Revoke(grant) => described(grant),
+fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failure> {
+    let name = op.name();
+    let what = match op {
+        UserOp::Grant { role, prefix, .. } | UserOp::Revoke { role, prefix, .. } => described(&Grant { role, prefix: prefix.to_vec() }),
         _ => String::new(),
     };
     let mut clerk = clerk(settings)?;
     let again = |_: &clerk::Token| format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()));
-    let Answer::Written(written) = calls::run(&mut clerk, Ask::ChangeUser { name: name.to_owned(), change }, settings, again)? else {
+    let Answer::Written(written) = calls::run(&mut clerk, Op::User(op).into(), settings, again)? else {
         unreachable!("a write is answered by what it did")
     };
     let shown = escape(name.as_bytes());

@@ -32,7 +32,7 @@ impl Client {
     }
 
     /// Puts; the key's version afterwards.
-    pub fn put(&mut self, key: &str, value: impl Into<Vec<u8>>) -> Result<u64, Failed> {
+    pub fn put(&mut self, key: &str, value: impl AsRef<[u8]>) -> Result<u64, Failed> {
         self.0.put(key, value).map(|written| written.version).map_err(failed)
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use clerk::{Ask, Clerk, Options};
+use clerk::{Clerk, Op, Options};
 
 use crate::Cluster;
 use crate::wait::WAIT_MAX;
@@ -21,7 +21,7 @@ impl Dumps {
         // A session has at most 64 pending calls; more would only wait inside the clerk.
         let numbers: Vec<usize> = (0..keys).collect();
         for some in numbers.chunks(1000) {
-            let put = |number: &usize| Ask::Put { key: dumps.key(*number), value: value(*number) };
+            let put = |number: &usize| Op::Put { key: &dumps.key(*number), value: &value(*number) }.into();
             let calls: Vec<_> = some.iter().map(|number| clerk.submit(put(number), WAIT_MAX)).collect();
             calls.into_iter().for_each(|call| drop(clerk.wait(call).expect("a put is done")));
         }

@@ -7,7 +7,7 @@ use clerk::core::Core;
 use clerk::{Answer, Ask, CallNumber, ClerkError, Range, Reading};
 use fastrand::Rng;
 use raft::Index;
-use wire::{Condition, KeyWrite, OwnedTransaction, WriteOutcome};
+use wire::{Condition, KeyWrite, Op, OwnedTransaction, WriteOutcome};
 
 use crate::workload::{LEASED, OWNED};
 
@@ -142,7 +142,7 @@ impl Cache {
         let keys: Vec<Vec<u8>> = written.keys().cloned().collect();
         self.upkeep.writes(&keys);
         let found = written.into_iter().map(|(key, (version, _))| (key, version)).collect();
-        Some((Ask::Transaction(transaction), OwnWrite { token, keys, found }))
+        Some((Op::Transaction(transaction.borrow()).into(), OwnWrite { token, keys, found }))
     }
 
     /// The versions that a buffered write has found, if this is one.
@@ -196,15 +196,15 @@ impl Cache {
         if self.is_exclusive {
             return None; // it would overtake what is buffered
         }
-        let mut transaction = match ask {
-            Ask::Transaction(transaction) => transaction.clone(),
-            Ask::Put { key, value } => {
-                let mut transaction = OwnedTransaction::default();
-                transaction.write(KeyWrite::Put { key, value });
-                transaction
+        let mut transaction = OwnedTransaction::default();
+        match ask.op()? {
+            Op::Transaction(asked) => {
+                asked.checks().for_each(|check| transaction.check(check.key, check.condition));
+                asked.writes().for_each(|write| transaction.write(write));
             }
+            Op::Put { key, value } => transaction.write(KeyWrite::Put { key, value }),
             _ => return None,
-        };
+        }
         let keys: Vec<Vec<u8>> = transaction.borrow().writes().map(|write| write.key().to_vec()).collect();
         let is_long = transaction.borrow().encoded_len() > wire::limits::TRANSACTION_LEN_MAX / 2;
         if is_long || !keys.iter().any(|key| key.starts_with(self.prefix)) {
@@ -212,7 +212,7 @@ impl Cache {
         }
         let token = self.upkeep.writes(&keys)?;
         transaction.check(self.prefix, Condition::Locked(token));
-        Some((Ask::Transaction(transaction), OwnWrite { token, keys, found: Vec::new() }))
+        Some((Op::Transaction(transaction.borrow()).into(), OwnWrite { token, keys, found: Vec::new() }))
     }
 
     /// The write that `check_claim` has returned was submitted.

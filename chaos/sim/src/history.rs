@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use checker::{Answer as Told, Call as Asked, History, Op};
-use clerk::{Answer, Ask, ClerkError, Expectation, Range, Reason};
+use clerk::{Answer, Ask, ClerkError, Range, Reason};
 use raft::Index;
 use wire::client::{Request, WriteOutcome, Written};
 use wire::command::Command;
 use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
-use wire::{ClaimState, Condition, KeyWrite, LeaseId, LeaseOp, RejectedReason, Transaction};
+use wire::{ClaimState, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, Op as Write, RejectedReason, Transaction};
 
 use crate::bank;
 use crate::clerk::Call;
@@ -73,7 +73,7 @@ impl World {
                 {
                     self.clerks.asks.granted(LeaseId::granted_at(written.position));
                 }
-                if matches!(call.ask, Ask::ClaimLock { .. }) {
+                if matches!(call.ask.op(), Some(Write::Lock(LockOp::Claim { .. }))) {
                     self.clerks.asks.claimed(written.position);
                 }
                 for key in call.ask.op().map(|op| op.keys()).unwrap_or_default() {
@@ -155,7 +155,7 @@ impl World {
             }
             Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }) => {
                 report.too_long += 1;
-                let Ask::Append { key, value } = &call.ask else { panic!("it was not too long when it was sent: {call}") };
+                let Some(Write::Append { key, value }) = call.ask.op() else { panic!("it was not too long when it was sent: {call}") };
                 let longest = ledger.longest(key);
                 must!(
                     VALUE_LEN_MAX < longest + value.len(),
@@ -188,9 +188,11 @@ impl World {
         for call in &self.clerks.calls {
             let Some(Ok(Answer::Written(written))) = &call.outcome else { continue };
             let grants = LeaseId::granted_at(written.position) == lease;
-            let ttl_ms = match call.ask {
+            let ttl_ms = match call.ask.op() {
                 _ if grants => granted_ttl_ms(&call.ask),
-                Ask::Lease(LeaseOp::Keep { lease: kept }) if kept == lease && written.outcome == WriteOutcome::Done => self.ttl_ms(lease),
+                Some(Write::Lease(LeaseOp::Keep { lease: kept })) if kept == lease && written.outcome == WriteOutcome::Done => {
+                    self.ttl_ms(lease)
+                }
                 _ => None,
             };
             let is_lost = call.identities.iter().all(|identity| self.clerks.ledger.possible_effect(identity).is_none());
@@ -228,9 +230,9 @@ impl World {
 
 /// The time of the lease that this call grants.
 fn granted_ttl_ms(ask: &Ask) -> Option<u64> {
-    match ask {
-        Ask::Lease(LeaseOp::Grant { ttl_ms }) => Some(*ttl_ms),
-        _ => own_ttl_ms(&ask.op()?),
+    match ask.op()? {
+        Write::Lease(LeaseOp::Grant { ttl_ms }) => Some(ttl_ms),
+        op => own_ttl_ms(&op),
     }
 }
 
@@ -263,10 +265,10 @@ fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
         effect.map_or("never".into(), |at| format!("at {at}"))
     );
     // The checker does not support compare-and-swap by version, so a wrong refusal is found here.
-    if let Ask::Cas { key, expect: Expectation::Version(version), .. } = &call.ask {
+    if let Write::Cas { key, expect: Expect::Version(version), .. } = op {
         let found = ledger.value_at(key, Index(at.0 - 1)).map_or(0, |value| value.version);
         must!(
-            changed == (found == *version),
+            changed == (found == version),
             "a reply reports what happened",
             "{call}: {}, and found version {found}",
             ShowWritten(written)
@@ -299,6 +301,12 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     let effect = call.identities.iter().find_map(|identity| Some((*identity, ledger?.effect(identity)?)));
     let returned_ns = call.returned_us.map(|at_us| at_us * 1_000);
     let op = |asked| Op::new(1_000 * call.clerk + call.unknown_count, asked, call.called_us * 1_000);
+    let write = call.ask.op();
+    match write {
+        Some(Write::PutLeased { .. } | Write::DeletePrefix { .. } | Write::Lease(_) | Write::Lock(_) | Write::User(_)) => return None,
+        Some(Write::Transaction(transaction)) if transaction.writes().all(|write| is_leased(write.key())) => return None,
+        _ => {}
+    }
     let mut op = match (&call.ask, call.outcome.as_ref()) {
         (
             Ask::GetStale { .. }
@@ -310,21 +318,14 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             | Ask::ChangeMembers(_)
             | Ask::TransferLeader { .. }
             | Ask::PinLevel { .. }
-            | Ask::PutLeased { .. }
-            | Ask::DeletePrefix { .. }
-            | Ask::Lease(_)
             | Ask::Leases { .. }
-            | Ask::ClaimLock { .. }
-            | Ask::ReleaseLock { .. }
             | Ask::WaitLock { .. }
             | Ask::Locks { .. }
-            | Ask::ChangeUser { .. }
             | Ask::Users,
             _,
         ) => return None,
         (Ask::Get { key }, _) if is_leased(key) => return None,
         (Ask::Scan(_), Some(Ok(Answer::Page { page, .. }))) if page.items.iter().any(|item| is_leased(&item.key)) => return None,
-        (Ask::Transaction(transaction), _) if transaction.borrow().writes().all(|write| is_leased(write.key())) => return None,
         (Ask::Get { key }, Some(Ok(Answer::Value { value, position }))) => {
             let answer = Told::Value(value.as_ref().map(|value| as_read(key, &value.value)));
             let version = value.as_ref().map_or(0, |value| value.version);
@@ -341,9 +342,9 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             op(asked).ok(returned_ns?, Told::List(items.into_iter().collect())).at(page.position.0)
         }
         (Ask::Get { .. } | Ask::GetMany { .. } | Ask::Scan(_), _) => return None,
-        (Ask::Transaction(transaction), Some(Ok(Answer::Written(written)))) => {
+        (_, Some(Ok(Answer::Written(written)))) if let Some(Write::Transaction(transaction)) = write => {
             let failed = if let WriteOutcome::CheckFailed(check) = written.outcome { Some(usize::from(check)) } else { None };
-            let asked = transaction_asked(transaction.borrow(), failed, ledger);
+            let asked = transaction_asked(transaction, failed, ledger);
             match (&asked, written.outcome) {
                 (_, WriteOutcome::Committed) => op(asked).ok(returned_ns?, Told::Done).at(written.position.0),
                 (Asked::Transaction { checks, .. }, WriteOutcome::CheckFailed(_)) => {
@@ -355,10 +356,10 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
         }
         (ask, Some(Ok(Answer::Written(written)))) => {
             let done = written.outcome;
-            let answer = match ask {
-                Ask::Delete { .. } => Told::Flag(done == WriteOutcome::Deleted),
-                Ask::Cas { expect: Expectation::Version(_), .. } if done == WriteOutcome::Swapped => Told::Done,
-                Ask::Cas { .. } => Told::Flag(done == WriteOutcome::Swapped),
+            let answer = match write? {
+                Write::Delete { .. } => Told::Flag(done == WriteOutcome::Deleted),
+                Write::Cas { expect: Expect::Version(_), .. } if done == WriteOutcome::Swapped => Told::Done,
+                Write::Cas { .. } => Told::Flag(done == WriteOutcome::Swapped),
                 _ => Told::Done,
             };
             let asked = asked(ask, done == WriteOutcome::Swapped, ledger);
@@ -381,23 +382,22 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
 /// A write as an operation of the checker, which does not support compare-and-swap by version. A successful one becomes a put with a checked
 /// version; a failed one becomes a compare-and-swap that expects a value which no client writes.
 fn asked(ask: &Ask, swapped: bool, ledger: Option<&Ledger>) -> Asked {
-    if let Ask::Transaction(transaction) = ask {
-        return transaction_asked(transaction.borrow(), None, ledger);
+    let write = ask.op().unwrap_or_else(|| panic!("no valid write: {ask:?}"));
+    if let Write::Transaction(transaction) = write {
+        return transaction_asked(transaction, None, ledger);
     }
-    let key = shorten(ask.op().and_then(|op| op.key()).expect("it writes one key"));
-    match ask {
-        Ask::Append { value, .. } => Asked::Append { key, value: shorten(value) },
-        Ask::Delete { .. } => Asked::Delete { key },
-        Ask::Incr { .. } => Asked::Append { key, value: STROKE.to_vec() },
-        Ask::Cas { expect: Expectation::Absent, value, .. } => Asked::Cas { key, expect: None, value: shorten(value) },
-        Ask::Cas { expect: Expectation::Value(expect), value, .. } => {
-            Asked::Cas { key, expect: Some(shorten(expect)), value: shorten(value) }
-        }
-        Ask::Cas { expect: Expectation::Version(_), value, .. } if !swapped => {
+    let key = shorten(write.key().expect("it writes one key"));
+    match write {
+        Write::Append { value, .. } => Asked::Append { key, value: shorten(value) },
+        Write::Delete { .. } => Asked::Delete { key },
+        Write::Incr { .. } => Asked::Append { key, value: STROKE.to_vec() },
+        Write::Cas { expect: Expect::Absent, value, .. } => Asked::Cas { key, expect: None, value: shorten(value) },
+        Write::Cas { expect: Expect::Value(expect), value, .. } => Asked::Cas { key, expect: Some(shorten(expect)), value: shorten(value) },
+        Write::Cas { expect: Expect::Version(_), value, .. } if !swapped => {
             Asked::Cas { key, expect: Some(NEVER_WRITTEN.to_vec()), value: shorten(value) }
         }
-        Ask::Put { value, .. } | Ask::Cas { value, .. } => Asked::Put { key, value: shorten(value) },
-        read => panic!("no write: {read:?}"),
+        Write::Put { value, .. } | Write::Cas { value, .. } => Asked::Put { key, value: shorten(value) },
+        other => panic!("the checker does not know {other:?}"),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The end of the faults: first for a majority, which must serve while the others are down, cut off or worse; then for all nodes.
 
-use clerk::Ask;
+use clerk::Op;
 
 use crate::disk::Process;
 use crate::effects::Effect;
@@ -146,7 +146,7 @@ impl World {
 
     fn write_late(&mut self, clerk: u64) -> usize {
         let value = format!("late {};", self.clerks.calls.len()).into_bytes();
-        self.submit(clerk, Ask::Put { key: b"h0".to_vec(), value }, bound_us(&self.plan.ticks))
+        self.submit(clerk, Op::Put { key: b"h0", value: &value }.into(), bound_us(&self.plan.ticks))
     }
 
     /// Whether that write has succeeded. Older clients may be told that their sessions have expired, which is allowed; a new one may not.

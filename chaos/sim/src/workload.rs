@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use clerk::core::Timeouts;
-use clerk::{Ask, Expectation, Range};
+use clerk::{Ask, Expect, Range};
 use fastrand::Rng;
 use kvnode::Bounds;
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
-use wire::{Condition, KeyWrite, LeaseId, LeaseOp, NewLease, Op, OwnedTransaction};
+use wire::{Condition, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedTransaction};
 
 use crate::addresses::Address;
 use crate::bank::{self, Account};
@@ -236,19 +236,18 @@ impl Asks {
     }
 
     fn lock(&self, lease: Option<LeaseId>, ttl_ms: u64, rng: &mut Rng) -> Ask {
-        let name = LOCK.to_vec();
         let Some(token) = self.claims.get(rng.usize(0..2 * CLAIMS_USED)).copied() else {
             let lease = lease.filter(|_| rng.bool()).map_or(NewLease::Ttl { ttl_ms }, NewLease::from);
-            return Ask::ClaimLock { name, shared: rng.bool(), lease };
+            return Op::Lock(LockOp::Claim { name: LOCK, shared: rng.bool(), lease }).into();
         };
         match rng.u32(0..3) {
-            0 => Ask::ReleaseLock { name, token },
-            1 => Ask::WaitLock { name, token, wait_ms: rng.u32(0..3_000), unused: false },
+            0 => Op::Lock(LockOp::Release { name: LOCK, token }).into(),
+            1 => Ask::WaitLock { name: LOCK.to_vec(), token, wait_ms: rng.u32(0..3_000), unused: false },
             _ => {
                 let mut transaction = OwnedTransaction::default();
                 transaction.check(LOCK, Condition::Locked(token));
                 self.write_leased(&mut transaction, rng);
-                Ask::Transaction(transaction)
+                Op::Transaction(transaction.borrow()).into()
             }
         }
     }
@@ -256,22 +255,22 @@ impl Asks {
     fn lease(&self, rng: &mut Rng) -> Ask {
         let key = leased_key(rng.u8(0..LEASED_KEYS));
         let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
-        let lease = self.leases.get(rng.usize(0..LEASES_USED)).copied();
+        let (lease, own) = (self.leases.get(rng.usize(0..LEASES_USED)).copied(), NewLease::Ttl { ttl_ms });
         match (lease, rng.u32(0..26)) {
-            (_, 0) | (None, 1..6) => Ask::Lease(LeaseOp::Grant { ttl_ms }),
-            (Some(lease), 1..6) => Ask::Lease(LeaseOp::Keep { lease }),
-            (Some(lease), 6) => Ask::Lease(LeaseOp::Revoke { lease }),
-            (Some(lease), 7..10) => Ask::PutLeased { key, expect: None, lease: lease.into(), value: b"owned".to_vec() },
-            (_, 10) => Ask::PutLeased { key, expect: Some(Expectation::Absent), lease: NewLease::Ttl { ttl_ms }, value: b"first".to_vec() },
+            (_, 0) | (None, 1..6) => Op::Lease(LeaseOp::Grant { ttl_ms }).into(),
+            (Some(lease), 1..6) => Op::Lease(LeaseOp::Keep { lease }).into(),
+            (Some(lease), 6) => Op::Lease(LeaseOp::Revoke { lease }).into(),
+            (Some(lease), 7..10) => Op::PutLeased { key: &key, expect: None, lease: lease.into(), value: b"owned" }.into(),
+            (_, 10) => Op::PutLeased { key: &key, expect: Some(Expect::Absent), lease: own, value: b"first" }.into(),
             (_, 11..14) => Ask::Get { key },
-            (_, 14) => Ask::DeletePrefix { prefix: LEASED.to_vec() },
+            (_, 14) => Op::DeletePrefix { prefix: LEASED }.into(),
             (_, 18..) => self.lock(lease, ttl_ms, rng),
             (_, 15 | 16) => {
                 let mut transaction = OwnedTransaction::default();
                 self.write_leased(&mut transaction, rng);
-                Ask::Transaction(transaction)
+                Op::Transaction(transaction.borrow()).into()
             }
-            _ => Ask::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value: b"own".to_vec() },
+            _ => Op::PutLeased { key: &key, expect: None, lease: own, value: b"own" }.into(),
         }
     }
 
@@ -302,28 +301,28 @@ impl Asks {
         if is(get) {
             Ask::Get { key }
         } else if is(put) {
-            Ask::Put { key, value: self.value(workload, rng) }
+            Op::Put { key: &key, value: &self.value(workload, rng) }.into()
         } else if is(append) {
             let enough = workload.long_value_len_max.map_or(VALUE_LEN_ENOUGH, |longest| longest + VALUE_LEN_ENOUGH);
             let is_long = self.seen.get(&key).is_some_and(|(value, _)| value.len() > enough);
-            let value = self.value(workload, rng);
-            if is_long { Ask::Put { key, value } } else { Ask::Append { key, value } }
+            let (key, value) = (&key, &self.value(workload, rng));
+            Ask::from(if is_long { Op::Put { key, value } } else { Op::Append { key, value } })
         } else if is(delete) {
-            Ask::Delete { key }
+            Op::Delete { key: &key }.into()
         } else if is(cas) {
             let expect = match (self.seen.get(&key), rng.u32(0..8)) {
-                (None, _) | (_, 0) => Expectation::Absent,
-                (Some((value, _)), 1..4) => Expectation::Value(value.clone()),
-                (Some((_, version)), _) => Expectation::Version(*version),
+                (None, _) | (_, 0) => Expect::Absent,
+                (Some((value, _)), 1..4) => Expect::Value(value),
+                (Some((_, version)), _) => Expect::Version(*version),
             };
-            Ask::Cas { key, expect, value: self.value(workload, rng) }
+            Op::Cas { key: &key, expect, value: &self.value(workload, rng) }.into()
         } else if is(incr) {
-            let key = COUNTER.into();
-            if rng.bool() { Ask::Incr { key, amount: 1 } } else { Ask::Get { key } }
+            let key: Vec<u8> = COUNTER.into();
+            if rng.bool() { Op::Incr { key: &key, amount: 1 }.into() } else { Ask::Get { key } }
         } else if is(transaction) {
             let transaction = self.transaction(&key, workload, rng);
-            let is_valid = Op::Transaction(transaction.borrow()).validate().is_ok();
-            if is_valid { Ask::Transaction(transaction) } else { Ask::Delete { key } } // with the longest keys and values it is too large
+            let op = Op::Transaction(transaction.borrow());
+            Ask::from(if op.validate().is_ok() { op } else { Op::Delete { key: &key } }) // with the longest keys and values it is too large
         } else if is(get_many) {
             let keys = [key, COUNTER.into()].into_iter().chain((0..rng.u32(0..3)).map(|_| self.key(workload, rng))).collect();
             Ask::GetMany { keys, stale: rng.u32(0..4) == 0 }
@@ -345,7 +344,7 @@ impl Asks {
         } else {
             let seen = |key: &[u8]| self.seen.get(key).map(|(value, version)| Account { value: value.clone(), version: Some(*version) });
             let changes = bank::transfer(seen, &format!("w{}", self.count), rng);
-            Ask::Transaction(bank::transaction(&changes, rng))
+            Op::Transaction(bank::transaction(&changes, rng).borrow()).into()
         }
     }
 

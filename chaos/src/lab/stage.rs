@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
-use clerk::{Ask, Clerk, Expectation, Options as ClerkOptions, Overview};
+use clerk::{Ask, Clerk, Expect, Options as ClerkOptions, Overview};
 use fastrand::Rng;
 
 use super::parameters::{MaxLog, Parameters};
@@ -290,10 +290,10 @@ impl Caller {
     pub(crate) fn put_at(&mut self, key: &str, seen: Option<(u64, Vec<u8>)>, value: Vec<u8>) -> Result<Ended, Failure> {
         let timeout = self.timeout;
         let (expect, old) = match seen {
-            Some((version, old)) => (Expectation::Version(version), Some(old)),
-            None => (Expectation::Absent, None),
+            Some((version, old)) => (Expect::Version(version), Some(old)),
+            None => (Expect::Absent, None),
         };
-        let ask = Ask::Cas { key: key.into(), expect, value: value.clone() };
+        let ask = Ask::from(wire::Op::Cas { key: key.as_bytes(), expect, value: &value });
         self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, _| perform_ask(clerk, ask, timeout))
     }
 

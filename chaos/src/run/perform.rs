@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, Op, Outcome};
-use clerk::{Ask, CallNumber, Clerk, ClerkError, Expectation, Range, Token, WriteOutcome, Written};
+use clerk::{Ask, CallNumber, Clerk, ClerkError, Expect, Range, Token, WriteOutcome, Written};
 use sim::{STROKE, as_read, lengthen, shorten};
-use wire::{Condition, KeyWrite, OwnedTransaction};
+use wire::{Condition, KeyWrite, Op as Write, OwnedTransaction};
 
 use super::applied::session_name;
 
@@ -153,16 +153,16 @@ pub(crate) fn ask(call: &Call) -> Ask {
     let long = |bytes: &Vec<u8>| lengthen(bytes);
     match call {
         Call::Get { key } => Ask::Get { key: long(key) },
-        Call::Put { key, value } => Ask::Put { key: long(key), value: long(value) },
-        Call::Append { key, value } if value == STROKE => Ask::Incr { key: key.clone(), amount: 1 },
-        Call::Append { key, value } => Ask::Append { key: long(key), value: long(value) },
-        Call::Delete { key } => Ask::Delete { key: long(key) },
+        Call::Put { key, value } => Write::Put { key: &long(key), value: &long(value) }.into(),
+        Call::Append { key, value } if value == STROKE => Write::Incr { key, amount: 1 }.into(),
+        Call::Append { key, value } => Write::Append { key: &long(key), value: &long(value) }.into(),
+        Call::Delete { key } => Write::Delete { key: &long(key) }.into(),
         Call::Cas { key, expect, value } => {
-            let expect = expect.as_ref().map_or(Expectation::Absent, |value| Expectation::Value(long(value)));
-            Ask::Cas { key: long(key), expect, value: long(value) }
+            let expect = expect.as_ref().map(long);
+            Write::Cas { key: &long(key), expect: expect.as_deref().map_or(Expect::Absent, Expect::Value), value: &long(value) }.into()
         }
         Call::GetMany { keys } => Ask::GetMany { keys: keys.iter().map(long).collect(), stale: false },
-        Call::Transaction { checks, writes } => Ask::Transaction(transaction(checks, writes)),
+        Call::Transaction { checks, writes } => Write::Transaction(transaction(checks, writes).borrow()).into(),
         Call::Scan { from, to, limit } => {
             let from = from.as_ref().map(long).unwrap_or_default();
             Ask::Scan(Range { from, to: to.as_ref().map(long), limit: *limit, ..Range::default() })
@@ -177,11 +177,11 @@ fn transaction(checks: &[(Vec<u8>, Option<Vec<u8>>)], writes: &[Call]) -> OwnedT
         transaction.check(&lengthen(key), value.as_deref().map_or(Condition::Absent, Condition::Value));
     }
     for write in writes {
-        match &ask(write) {
-            Ask::Put { key, value } => transaction.write(KeyWrite::Put { key, value }),
-            Ask::Append { key, value } => transaction.write(KeyWrite::Append { key, value }),
-            Ask::Delete { key } => transaction.write(KeyWrite::Delete { key }),
-            Ask::Incr { key, amount } => transaction.write(KeyWrite::Incr { key, amount: *amount }),
+        match ask(write).op() {
+            Some(Write::Put { key, value }) => transaction.write(KeyWrite::Put { key, value }),
+            Some(Write::Append { key, value }) => transaction.write(KeyWrite::Append { key, value }),
+            Some(Write::Delete { key }) => transaction.write(KeyWrite::Delete { key }),
+            Some(Write::Incr { key, amount }) => transaction.write(KeyWrite::Incr { key, amount }),
             other => unreachable!("no write of a transaction: {other:?}"),
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use checker::{Answer, Call};
 use clap::ValueEnum;
-use clerk::{Ask, Expectation, Range};
+use clerk::{Ask, Expect, Op, Range};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use sim::{Account, COUNTER, Change, KEY_LEN_MAX, STROKE, VALUE_LEN_MAX, accounts, long_len, shorten, word};
@@ -139,9 +139,10 @@ impl Script {
             (Ask::Get { key }, _) if self.is_mixed() && self.rng.u32(..8) == 0 => Ask::GetStale { key },
             (Ask::Scan(range), _) if self.rng.u32(..4) == 0 => Ask::Scan(Range { stale: true, ..range }),
             // No value and no version occurs twice, so expecting a value is equivalent to expecting its version.
-            (Ask::Cas { key, value, .. }, Call::Cas { key: short, expect: Some(_), .. }) if self.is_mixed() && self.rng.bool() => {
+            (ask, Call::Cas { key: short, expect: Some(_), .. }) if self.is_mixed() && self.rng.bool() => {
                 let version = self.seen.get(short).and_then(|seen| seen.version).expect("it comes with the value");
-                Ask::Cas { key, expect: Expectation::Version(version), value }
+                let Some(Op::Cas { key, value, .. }) = ask.op() else { unreachable!("no compare-and-swap: {ask:?}") };
+                Op::Cas { key, expect: Expect::Version(version), value }.into()
             }
             (ask, _) => ask,
         };
@@ -155,7 +156,7 @@ impl Script {
             Some(Account { value: value.clone()?, version: *version })
         };
         let changes = sim::transfer(seen, &format!("c{}w{}", self.client, self.writes), &mut self.rng);
-        let ask = Ask::Transaction(sim::transaction(&changes, &mut self.rng));
+        let ask = Op::Transaction(sim::transaction(&changes, &mut self.rng).borrow()).into();
         let checks = changes.iter().map(|change| (change.key.clone(), change.found.as_ref().map(|found| found.value.clone()))).collect();
         let writes = changes.into_iter().map(|Change { key, value, .. }| Call::Put { key, value }).collect();
         Asked { call: Call::Transaction { checks, writes }, ask }
@@ -366,8 +367,8 @@ mod tests {
             transactions += usize::from(matches!(call, Call::Transaction { .. }));
             kinds.insert(std::mem::discriminant(call));
             stale += usize::from(is_stale(&ask));
-            by_version += usize::from(matches!(ask, Ask::Cas { expect: Expectation::Version(_), .. }));
-            if let Ask::Put { key, value } = ask {
+            by_version += usize::from(matches!(ask.op(), Some(Op::Cas { expect: Expect::Version(_), .. })));
+            if let Some(Op::Put { key, value }) = ask.op() {
                 (longest_key, longest_value) = (longest_key.max(key.len()), longest_value.max(value.len()));
                 script.learn(call, &Answer::Done, &[1]);
             }

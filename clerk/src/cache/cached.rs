@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use raft::Index;
-use wire::{Item, KeyWrite, OwnedTransaction, Value, WriteOutcome, limits};
+use wire::{Item, KeyWrite, LockOp, Op, OwnedTransaction, Value, WriteOutcome, limits};
 
 use super::content::Memory;
 use super::thread::{BufferEvent, Call, Request, Thread, now_us};
@@ -86,8 +86,8 @@ impl Cached {
         let wake = Arc::new(wake.map_err(|error| local("making an eventfd")(error.into()))?);
         clerk.watch_descriptor(&*wake)?;
         let ttl_ms = micros(options.ttl) / 1000;
-        let claim = Ask::ClaimCache { prefix: prefix.clone(), shared: true, ttl_ms };
-        claim.check().map_err(|reason| ClerkError::Rejected { reason })?;
+        let claim = Op::Lock(LockOp::Cache { prefix: &prefix, shared: true, ttl_ms });
+        claim.validate().map_err(|reason| ClerkError::Rejected { reason })?;
         let upkeep = Upkeep::new(prefix.clone(), buffer.is_none(), micros(options.ttl), options.bytes_max);
         let (memory, timeout) = (upkeep.memory.clone(), clerk.options.timeout);
         let (requests, received) = channel();
@@ -155,7 +155,7 @@ impl Cached {
         transaction.write(write);
         let call = match write {
             KeyWrite::Put { key, value } if transaction.borrow().encoded_len() > limits::TRANSACTION_LEN_MAX => {
-                Call::Plain(Ask::Put { key: key.to_vec(), value: value.to_vec() })
+                Call::Plain(Op::Put { key, value }.into())
             }
             write => Call::Write(transaction, vec![write.key().to_vec()]),
         };

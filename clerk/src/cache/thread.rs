@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::sys::eventfd::EventFd;
 use raft::Index;
-use wire::{Condition, Item, OwnedTransaction, Page, WriteOutcome, limits};
+use wire::{Condition, Item, Op, OwnedTransaction, Page, WriteOutcome, limits};
 
 use super::upkeep::{Job, Upkeep};
 use crate::answer::Answer;
@@ -143,13 +143,13 @@ impl Thread {
                 // Without room for the check, the cluster ends the claim first.
                 let token = if has_room(&transaction, &self.prefix) { self.upkeep.writes(&keys) } else { None };
                 let Some(token) = token else {
-                    let ask = Ask::Transaction(transaction);
+                    let ask = Ask::from(Op::Transaction(transaction.borrow()));
                     return self.submit(ask.clone(), PendingCall::Plain(ask, answer));
                 };
                 let (mut checked, own_check) = (transaction.clone(), transaction.borrow().checks().len());
                 checked.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: Some(transaction) };
-                self.submit(Ask::Transaction(checked), PendingCall::Write(write, answer));
+                self.submit(Op::Transaction(checked.borrow()).into(), PendingCall::Write(write, answer));
             }
             Call::WriteUnder(token, ..) if self.upkeep.token() != Some(token) => {
                 drop(answer.send(Err(ClerkError::BufferLost { unknown: false })))
@@ -158,7 +158,8 @@ impl Thread {
                 self.upkeep.writes(&keys);
                 let own_check = transaction.borrow().checks().len();
                 transaction.check(&self.prefix, Condition::Locked(token));
-                self.submit(Ask::Transaction(transaction), PendingCall::Write(OwnWrite { token, keys, own_check, again: None }, answer));
+                let write = OwnWrite { token, keys, own_check, again: None };
+                self.submit(Op::Transaction(transaction.borrow()).into(), PendingCall::Write(write, answer));
             }
             Call::Leave => self.upkeep.leave(now_us()),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft::Index;
-use wire::{ClaimState, Item, LeaseId, LeaseOp, Value, WriteOutcome};
+use wire::{ClaimState, Item, LeaseId, LeaseOp, LockOp, Op, Value, WriteOutcome};
 
 use super::content::{Claim, Content, Memory};
 use crate::answer::Answer;
@@ -100,7 +100,8 @@ impl Upkeep {
     /// The next call to submit, with its timeout in microseconds. Call it until it returns `None`, after every other method.
     pub fn next(&mut self, now_us: u64) -> Option<(Job, Ask, u64)> {
         if let Some(token) = self.released.pop_first() {
-            return self.submit(now_us, Job::Release(token), Ask::ReleaseLock { name: self.prefix.clone(), token }, self.ttl_us);
+            let ask = Op::Lock(LockOp::Release { name: &self.prefix, token }).into();
+            return self.submit(now_us, Job::Release(token), ask, self.ttl_us);
         }
         self.left.retain(|_, until_us| now_us < *until_us);
         if let Some((token, until_us)) = self.left.iter().find(|(token, _)| !self.jobs.contains_key(&Job::Leave(**token))) {
@@ -111,7 +112,7 @@ impl Upkeep {
             if self.due_us().is_none_or(|due_us| now_us < due_us) {
                 return None;
             }
-            let ask = Ask::ClaimCache { prefix: self.prefix.clone(), shared: self.shared, ttl_ms: self.ttl_us / 1000 };
+            let ask = Op::Lock(LockOp::Cache { prefix: &self.prefix, shared: self.shared, ttl_ms: self.ttl_us / 1000 }).into();
             return self.submit(now_us, Job::Claim, ask, self.ttl_us);
         };
         let (token, left_us) = (claim.token, claim.until_us.load(Ordering::Relaxed).saturating_sub(now_us));
@@ -131,7 +132,7 @@ impl Upkeep {
                 }
                 return self.next(now_us);
             }
-            return self.submit(now_us, Job::Renew(token), Ask::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }), left_us);
+            return self.submit(now_us, Job::Renew(token), Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }).into(), left_us);
         }
         if self.needs_refresh() {
             let ask = Ask::Watch { range: Range::prefix(&self.prefix[..]), since: self.content.position, wait_ms: 0 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::{ClusterId, Index, NodeId};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    CallId, Command, FrameBuffer, Hello, Kind, MemberAddress, Reply, Request, SessionId, Welcome, WriteOutcome, Written, decode_hello,
+    CallId, Command, FrameBuffer, Hello, Kind, MemberAddress, Op, Reply, Request, SessionId, Welcome, WriteOutcome, Written, decode_hello,
     decode_request, encode_reply, encode_welcome,
 };
 
@@ -49,7 +49,7 @@ pub(super) struct Script {
 }
 
 pub(super) fn put(key: &str) -> Ask {
-    Ask::Put { key: key.into(), value: b"v".to_vec() }
+    Op::Put { key: key.as_bytes(), value: b"v" }.into()
 }
 
 pub(super) fn get(key: &str) -> Ask {

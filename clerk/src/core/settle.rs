@@ -9,7 +9,7 @@ use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
 use crate::ask::Ask;
 use crate::error::ClerkError;
 use crate::reason::Reason;
-use crate::token::{Purpose, Token, op_digest};
+use crate::token::{Purpose, Token};
 
 impl Core {
     pub(super) fn replied(&mut self, id: ServerId, request: RequestId, reply: Reply) {
@@ -73,7 +73,7 @@ impl Core {
                 self.finish(number, Ok(Answer::Transferred { leader }));
             }
             // An operator's change that was made by an earlier attempt counts as a success, not as a refusal.
-            (ask, Reply::Refused { message, denied }) => match call.maybe() && ask.op().is_some() {
+            (ask, Reply::Refused { message, denied }) => match call.maybe() && matches!(ask, Ask::Write(_)) {
                 false if denied => self.finish(number, Err(ClerkError::Denied { message })),
                 false => self.finish(number, Err(ClerkError::Declined { message })),
                 true => {
@@ -81,7 +81,7 @@ impl Core {
                     self.finish_unknown(number, resume);
                 }
             },
-            (ask, Reply::Written(written)) if ask.op().is_some() => {
+            (Ask::Write(_), Reply::Written(written)) => {
                 self.sessions.learn(written.position);
                 self.servers.leader = Some(id);
                 let outcome = match written.outcome {
@@ -121,7 +121,7 @@ impl Core {
                     self.pause(number); // then ask the same server again: others would only name it
                 }
             }
-            (ask, Reply::SessionExpired) if ask.op().is_some() => {
+            (Ask::Write(_), Reply::SessionExpired) => {
                 call.reasons.insert(id, Reason::SessionExpired);
                 if call.maybe() {
                     // An earlier attempt may have taken effect before the session was forgotten. That can no longer be found out.
@@ -284,10 +284,10 @@ impl Core {
 
     fn token(&self, number: CallNumber) -> Option<Box<Token>> {
         let call = self.calls.get(&number)?;
-        let (op, slot, cluster_id) = (call.ask.op()?, call.slot?, self.cluster_id?);
+        let (op_digest, slot, cluster_id) = (Token::digest_of(&call.ask)?, call.slot?, self.cluster_id?);
         let CallSlot { session, birth_index, seq } = slot;
         let purpose = call.resumed.unwrap_or(Purpose::Write);
-        Some(Box::new(Token { purpose, cluster_id, session, birth_index, seq, op_digest: op_digest(&op) }))
+        Some(Box::new(Token { purpose, cluster_id, session, birth_index, seq, op_digest }))
     }
 }
 

@@ -11,7 +11,7 @@ use clerk::error::ClerkError;
 use clerk::namespace::Namespace;
 use clerk::token::Token;
 use clerk::transport::{Transport, micros};
-use wire::{Condition, KeyWrite, OwnedTransaction, WriteOutcome, Written};
+use wire::{Condition, KeyWrite, Op, OwnedTransaction, WriteOutcome, Written};
 
 /// The prefix of all keys.
 pub(super) const KEYS: &str = "bench/";
@@ -245,20 +245,20 @@ impl Load {
 
     fn ask(&self, call: &Call) -> Ask {
         let key = self.namespace.key(name(call.key).as_bytes());
-        let value = || self.random_bytes[call.value_at..call.value_at + self.value_len].to_vec();
+        let value = || &self.random_bytes[call.value_at..call.value_at + self.value_len];
         match call.kind {
-            Kind::Put => Ask::Put { key, value: value() },
-            Kind::Empty => Ask::Put { key, value: Vec::new() },
-            Kind::Append => Ask::Append { key, value: value() },
+            Kind::Put => Op::Put { key: &key, value: value() }.into(),
+            Kind::Empty => Op::Put { key: &key, value: b"" }.into(),
+            Kind::Append => Op::Append { key: &key, value: value() }.into(),
             Kind::Get => Ask::Get { key },
             Kind::Txn => {
                 let (next, value) = (self.namespace.key(name((call.key + 1) % self.keys).as_bytes()), value());
                 let mut transaction = OwnedTransaction::default();
                 for key in [&key, &next].into_iter().take(if key == next { 1 } else { 2 }) {
                     transaction.check(key, Condition::Present);
-                    transaction.write(KeyWrite::Put { key, value: &value });
+                    transaction.write(KeyWrite::Put { key, value });
                 }
-                Ask::Transaction(transaction)
+                Op::Transaction(transaction.borrow()).into()
             }
         }
     }

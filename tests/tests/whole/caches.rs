@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, CacheOptions, Cached, Clerk, Range};
+use clerk::{Answer, Ask, CacheOptions, Cached, Clerk, Op, Range};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -70,7 +70,7 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
 fn a_client_that_is_gone_delays_writes_of_its_keys_until_its_claim_ends() {
     let cluster = Cluster::start(3);
     let (mut gone, mut writer, ttl) = (cluster.clerk(), cluster.clerk(), Duration::from_secs(2));
-    let claim = Ask::ClaimCache { prefix: b"app/".to_vec(), shared: true, ttl_ms: 2_000 };
+    let claim = Op::Lock(wire::LockOp::Cache { prefix: b"app/", shared: true, ttl_ms: 2_000 }).into();
     let began = Instant::now();
     let claim = gone.submit(claim, WAIT_MAX);
     gone.wait(claim).expect("it serves");

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use clerk::{Clerk, Expectation, Options, WriteOutcome};
+use clerk::{Clerk, Expect, Options, WriteOutcome};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, wait_until};
 
@@ -25,7 +25,7 @@ fn read(clerk: &mut Clerk, key: &str) -> (String, u64) {
 
 /// Writes if the key still has this version; returns whether it had.
 fn put_at(clerk: &mut Clerk, key: &str, version: u64, value: &str) -> bool {
-    let expect = if version == 0 { Expectation::Absent } else { Expectation::Version(version) };
+    let expect = if version == 0 { Expect::Absent } else { Expect::Version(version) };
     let written = clerk.cas(key, expect, value).expect("a put is answered");
     match written.outcome {
         WriteOutcome::Swapped => {

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Expectation, Options, WriteOutcome};
+use clerk::{Clerk, Expect, Options, WriteOutcome};
 use tests::versions::{self, Call, Saw};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, Sampler, host, wait_until};
@@ -37,7 +37,7 @@ fn put_and_get(round: usize, client: usize, endpoints: &str, stop: &AtomicBool, 
         calls.push(Call { client, began, ended, saw: Saw::Read { version: seen, value } });
 
         let value = format!("{round} {client} {}", calls.len());
-        let expect = if seen == 0 { Expectation::Absent } else { Expectation::Version(seen) };
+        let expect = if seen == 0 { Expect::Absent } else { Expect::Version(seen) };
         let began = Instant::now();
         let written = clerk.cas(KEY, expect, value.as_str()).expect("a put is answered");
         let ended = Instant::now();
@@ -67,7 +67,7 @@ fn a_thousand_conditional_puts_in_sequence(max_log: MaxLog, case: &str) {
     let start = Instant::now();
     let mut position = None;
     for version in 0..PUTS {
-        let expect = if version == 0 { Expectation::Absent } else { Expectation::Version(version) };
+        let expect = if version == 0 { Expect::Absent } else { Expect::Version(version) };
         let written = clerk.cas("speed", expect, version.to_string()).expect("a put");
         assert_eq!((written.outcome, written.version), (WriteOutcome::Swapped, version + 1));
         assert!(position < Some(written.position), "each put has its own place in the log");

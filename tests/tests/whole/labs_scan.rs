@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, Clerk, ClerkError, Options, Range, WriteOutcome};
+use clerk::{Answer, Clerk, ClerkError, Op, Options, Range, WriteOutcome};
 use tests::load::token;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, host, wait_for, wait_until};
@@ -66,7 +66,7 @@ fn put_and_scan(
 fn delete_all(endpoints: &str, puts: &[usize]) {
     let mut clerk = clerk(endpoints);
     let keys = puts.iter().enumerate().flat_map(|(client, count)| (0..*count).map(move |count| key(client, count)));
-    let calls: Vec<_> = keys.map(|key| clerk.submit(Ask::Delete { key: key.into_bytes() }, WAIT_MAX)).collect();
+    let calls: Vec<_> = keys.map(|key| clerk.submit(Op::Delete { key: key.as_bytes() }.into(), WAIT_MAX)).collect();
     for call in calls {
         let answer = clerk.wait(call).expect("a delete is done");
         assert!(matches!(answer, Answer::Written(written) if written.outcome == WriteOutcome::Deleted), "{answer:?}");

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Expectation, Options, WriteOutcome};
+use clerk::{Clerk, Expect, Options, WriteOutcome};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, Sampler, host, wait_until};
 
@@ -29,7 +29,7 @@ impl Putter {
     fn put(&mut self, versions: &mut Versions, key: &str, value: &str) {
         let version = versions.entry(key.to_owned()).or_default();
         let (written, outcome) = if self.conditional {
-            let expect = if *version == 0 { Expectation::Absent } else { Expectation::Version(*version) };
+            let expect = if *version == 0 { Expect::Absent } else { Expect::Version(*version) };
             (self.clerk.cas(key, expect, value), WriteOutcome::Swapped)
         } else {
             (self.clerk.put(key, value), WriteOutcome::Done)

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::thread;
 
-use clerk::{Ask, Clerk, ClerkError, Expectation, Options, Range, WriteOutcome};
+use clerk::{Clerk, ClerkError, Expect, Op, Options, Range, WriteOutcome};
 use tests::dumps::Dumps;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, Ran, host, process, wait_until};
@@ -18,7 +18,7 @@ fn clerk(cluster: &Cluster) -> Clerk {
 /// Writes all items, with as many pending calls as a session may have.
 fn put_all(cluster: &Cluster, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
     let mut clerk = clerk(cluster);
-    let calls: Vec<_> = pairs.into_iter().map(|(key, value)| clerk.submit(Ask::Put { key, value }, WAIT_MAX)).collect();
+    let calls: Vec<_> = pairs.into_iter().map(|(key, value)| clerk.submit(Op::Put { key: &key, value: &value }.into(), WAIT_MAX)).collect();
     for call in calls {
         clerk.wait(call).expect("a put is done");
     }
@@ -257,7 +257,7 @@ fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
     drop(scan);
     let again = clerk.scan(Range { keys_only: true, ..Range::default() }).expect("a new leader");
     assert_eq!(again.filter(|item| item.is_ok()).count(), 10_001, "the same clerk begins again");
-    let swapped = clerk.cas("z", Expectation::Value(b"last".to_vec()), "over").expect("a cas");
+    let swapped = clerk.cas("z", Expect::Value(b"last"), "over").expect("a cas");
     assert_eq!(swapped.outcome, WriteOutcome::Swapped);
 }
 

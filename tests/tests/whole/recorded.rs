@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use clerk::{Ask, Purpose, Token};
+use clerk::{Purpose, Token};
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, Ran};
@@ -89,7 +89,7 @@ fn record(dir: &Path) {
         session: call.session,
         birth_index: call.birth_index,
         seq: call.seq,
-        op_digest: Token::digest_of(&Ask::Incr { key: b"visits".to_vec(), amount: 3 }).expect("it is a write"),
+        op_digest: Token::digest_of(&Op::Incr { key: b"visits", amount: 3 }.into()).expect("it is a write"),
     };
     let dump = cluster.kvcli(["dump"]).expect_code(0).stdout;
     assert!(cluster.terminate(0).success());

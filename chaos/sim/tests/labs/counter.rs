@@ -1,6 +1,6 @@
 //! M-R: a counter. Its value is the version of a key, and an increment is an append.
 
-use clerk::{Answer, Ask, ClerkError};
+use clerk::{Answer, Ask, ClerkError, Op};
 use sim::{CallId, Cluster};
 use wire::client::Reply;
 
@@ -12,7 +12,7 @@ fn cluster(seed: u64, max_log: Option<u64>) -> Cluster {
 }
 
 fn increment(number: usize) -> Ask {
-    Ask::Append { key: b"counter".into(), value: token(0, number).into_bytes() }
+    Op::Append { key: b"counter", value: token(0, number).as_bytes() }.into()
 }
 
 /// SUBMIT: returns the next value. The time limit is that of the labs, ten seconds.
@@ -149,7 +149,7 @@ fn m_r5_after_a_power_cut_of_all_nodes_every_increment_is_replayed_once() {
 /// A hundred clients make a call at the same time, and 20 ms later all nodes lose power. Each client must get a result within eleven seconds,
 /// while no node is up, and the state after the restart must match these results.
 fn burst_and_power_cut(cluster: &mut Cluster) {
-    let burst = |number: usize| Ask::Append { key: b"burst".into(), value: token(number, 0).into_bytes() };
+    let burst = |number: usize| Op::Append { key: b"burst", value: token(number, 0).as_bytes() }.into();
     let began_ms = cluster.now_ms();
     let calls: Vec<CallId> = (0..100)
         .map(|number| {

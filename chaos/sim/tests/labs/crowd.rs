@@ -1,6 +1,6 @@
 //! Clients that make one call after the other until they are stopped, while faults are injected.
 
-use clerk::{Answer, Ask, ClerkError};
+use clerk::{Answer, Ask, ClerkError, Op};
 use sim::{CallId, ClerkId, Cluster, Conditions, Limits};
 
 /// The behaviour of a client.
@@ -251,7 +251,7 @@ pub(crate) fn get_by(cluster: &mut Cluster, clerk: ClerkId, key: impl Into<Vec<u
 
 #[track_caller]
 pub(crate) fn put_by(cluster: &mut Cluster, clerk: ClerkId, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> clerk::Written {
-    written(&cluster.done(clerk, Ask::Put { key: key.into(), value: value.into() }))
+    written(&cluster.done(clerk, Op::Put { key: &key.into(), value: &value.into() }.into()))
 }
 
 #[track_caller]

@@ -1,6 +1,6 @@
 //! K: clients with their own or with common keys, with the network and node faults of the labs.
 
-use clerk::{Answer, Ask};
+use clerk::{Answer, Ask, Op};
 use sim::Cluster;
 
 use crate::crowd::{
@@ -92,9 +92,13 @@ impl Behaviour for FixedKey {
     fn next(&mut self, cluster: &mut Cluster) -> Ask {
         let key = key(self.client);
         if self.expected.is_none() {
-            return Ask::Put { key, value: Vec::new() };
+            return Op::Put { key: &key, value: b"" }.into();
         }
-        if cluster.draw(2) == 0 { Ask::Append { key, value: token(self.client, self.count).into_bytes() } } else { Ask::Get { key } }
+        if cluster.draw(2) == 0 {
+            Op::Append { key: &key, value: token(self.client, self.count).as_bytes() }.into()
+        } else {
+            Ask::Get { key }
+        }
     }
 
     fn answered(&mut self, answer: &Answer) {
@@ -128,8 +132,8 @@ impl Behaviour for RandomKeys {
         let value = format!("x {} {} {} y", self.round, self.client, self.count).into_bytes();
         self.count += 1;
         match cluster.draw(100) {
-            0..50 => Ask::Append { key, value },
-            50..55 => Ask::Put { key, value },
+            0..50 => Op::Append { key: &key, value: &value }.into(),
+            50..55 => Op::Put { key: &key, value: &value }.into(),
             _ => Ask::Get { key },
         }
     }
@@ -145,7 +149,7 @@ fn a_thousand_appends(max_log: Option<u64>) {
         let (began_ms, mut last, mut longest_ms) = (cluster.now_ms(), None, 0);
         for count in 0..1000 {
             let call_ms = cluster.now_ms();
-            let written = written(&cluster.done(clerk, Ask::Append { key: b"speed".into(), value: token(0, count).into_bytes() }));
+            let written = written(&cluster.done(clerk, Op::Append { key: b"speed", value: token(0, count).as_bytes() }.into()));
             // Otherwise a clerk that answers before the append is in the log would pass.
             assert!(last < Some(written.position), "each append has its own place in the log");
             last = Some(written.position);
@@ -185,7 +189,7 @@ fn k_a5_five_clients_append_to_one_key_with_loss() {
     struct TenAppends(usize, usize);
     impl Behaviour for TenAppends {
         fn next(&mut self, _: &mut Cluster) -> Ask {
-            Ask::Append { key: b"one".into(), value: token(self.0, self.1).into_bytes() }
+            Op::Append { key: b"one", value: token(self.0, self.1).as_bytes() }.into()
         }
         fn answered(&mut self, _: &Answer) {
             self.1 += 1;
@@ -227,7 +231,7 @@ fn one_partition(seed: u64) {
     for clerk in inside {
         cluster.reach_only(clerk, &minority);
     }
-    let put = cluster.ask(inside[0], Ask::Put { key: b"1".into(), value: b"15".into() }, 60_000);
+    let put = cluster.ask(inside[0], Op::Put { key: b"1", value: b"15" }.into(), 60_000);
     let read = cluster.ask(inside[1], Ask::Get { key: b"1".into() }, 60_000);
     cluster.run_for_ms(1_000);
     assert!(cluster.outcome(put).is_none() && cluster.outcome(read).is_none(), "a minority has answered");

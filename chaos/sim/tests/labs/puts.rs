@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, Ask, Expectation, WriteOutcome};
+use clerk::{Answer, Ask, Expect, Op, WriteOutcome};
 use sim::{ClerkId, Cluster};
 
 use crate::crowd::{Behaviour, Crowd, check_quiet, check_sizes, conditions, get, get_by, limits, written};
@@ -12,14 +12,15 @@ use crate::under_seeds;
 
 const LABS_MAX: Option<u64> = Some(1000);
 
-fn expectation(version: u64) -> Expectation {
-    if version == 0 { Expectation::Absent } else { Expectation::Version(version) }
+fn expectation(version: u64) -> Expect<'static> {
+    if version == 0 { Expect::Absent } else { Expect::Version(version) }
 }
 
 /// A conditional put that must succeed; returns the new version.
 #[track_caller]
 fn put(cluster: &mut Cluster, clerk: ClerkId, key: &str, value: &str, version: u64) -> u64 {
-    let written = written(&cluster.done(clerk, Ask::Cas { key: key.into(), expect: expectation(version), value: value.into() }));
+    let written =
+        written(&cluster.done(clerk, Op::Cas { key: key.as_bytes(), expect: expectation(version), value: value.as_bytes() }.into()));
     assert_eq!((written.outcome, written.version), (WriteOutcome::Swapped, version + 1), "{key}");
     written.version
 }
@@ -127,7 +128,7 @@ impl Behaviour for Fighter {
         self.key = format!("k{}", cluster.draw(self.keys)).into_bytes();
         self.count += 1;
         let version = self.seen.get(&self.key).copied().unwrap_or(0);
-        Ask::Cas { key: self.key.clone(), expect: expectation(version), value: self.value() }
+        Op::Cas { key: &self.key, expect: expectation(version), value: &self.value() }.into()
     }
 
     fn answered(&mut self, answer: &Answer) {
@@ -219,7 +220,7 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
             cluster.reach_only(clerk, &minority);
         }
         // It expects the version that the majority will create next.
-        let ask = Ask::Cas { key: b"1".into(), expect: expectation(3), value: b"15".into() };
+        let ask = Op::Cas { key: b"1", expect: expectation(3), value: b"15" }.into();
         let late = cluster.ask(inside[0], ask, 60_000);
         let read = cluster.ask(inside[1], Ask::Get { key: b"1".into() }, 60_000);
         cluster.run_for_ms(1_000);

@@ -1,6 +1,6 @@
 //! T-B, T-C: puts and scans. A client's scans must show exactly its puts, with the network and node faults of the labs.
 
-use clerk::{Answer, Ask, Range, WriteOutcome};
+use clerk::{Answer, Ask, Op, Range, WriteOutcome};
 use sim::{ClerkId, Cluster, Conditions, Limits};
 
 use crate::crowd::{Behaviour, Crowd, check_quiet, conditions, get_by, put_by, token, written};
@@ -48,7 +48,7 @@ impl PutAndScan {
             for member in crowd.members {
                 let Scanner { client, count, .. } = member.behaviour;
                 for number in 0..count {
-                    let written = written(&cluster.done(reader, Ask::Delete { key: key(client, number) }));
+                    let written = written(&cluster.done(reader, Op::Delete { key: &key(client, number) }.into()));
                     assert_eq!(written.outcome, WriteOutcome::Deleted);
                 }
             }
@@ -146,7 +146,7 @@ impl Behaviour for Scanner {
         if !self.is_put {
             return all_of(self.client);
         }
-        Ask::Put { key: key(self.client, self.count), value: token(self.client, self.count).into_bytes() }
+        Op::Put { key: &key(self.client, self.count), value: token(self.client, self.count).as_bytes() }.into()
     }
 
     fn answered(&mut self, answer: &Answer) {
@@ -263,7 +263,7 @@ fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
         for number in 100..115 {
             put_by(&mut cluster, clerk, format!("k{number}"), "v");
         }
-        assert_eq!(written(&cluster.done(clerk, Ask::Delete { key: b"k2".into() })).outcome, WriteOutcome::Deleted);
+        assert_eq!(written(&cluster.done(clerk, Op::Delete { key: b"k2" }.into())).outcome, WriteOutcome::Deleted);
         cluster.run_for_ms(500);
         assert_eq!((holds(&cluster, victim, "k100"), holds(&cluster, victim, "k2").as_deref()), (None, Some("v2")));
         let installs = cluster.report().installs;

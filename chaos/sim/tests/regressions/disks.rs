@@ -1,6 +1,5 @@
 //! Slow and full disks: who leads, what clients are told, and which promises must not be made.
 
-use clerk::Ask;
 use sim::{Cluster, RequestId};
 use wire::{BusyReason, Op, Reply};
 
@@ -62,7 +61,7 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
     cluster.fill_disk(leader);
     for _ in 0..200 {
-        cluster.done(clerk, Ask::Put { key: b"k".into(), value: vec![1; 1_000] });
+        cluster.done(clerk, Op::Put { key: b"k", value: &vec![1; 1_000] }.into());
     }
     assert_ne!(cluster.leader(), Some(leader));
     // It still receives messages, and catches up when it has space.

@@ -3,7 +3,6 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use clerk::Ask;
 use raft::EntryId;
 use sim::{Cluster, Conditions, Limits};
 use wire::{BusyReason, Op, PeerFrame, Reply, Request};
@@ -52,7 +51,7 @@ fn with_one_behind(values: u8) -> (Cluster, usize) {
     let (behind, clerk) = ((cluster.one_leader() + 1) % 3, cluster.clerk());
     cluster.crash(behind);
     for n in 0..values {
-        cluster.done(clerk, Ask::Put { key: vec![n], value: vec![n; VALUE_LEN] });
+        cluster.done(clerk, Op::Put { key: &[n], value: &vec![n; VALUE_LEN] }.into());
     }
     cluster.run_for_ms(300);
     let leader = cluster.one_leader();

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, Clerk, ClerkError, Lock, WriteOutcome};
-use wire::{Condition, KeyWrite, OwnedTransaction};
+use clerk::{Answer, Clerk, ClerkError, Lock, WriteOutcome};
+use wire::{Condition, KeyWrite, Op, OwnedTransaction};
 
 use super::Client;
 use crate::run::events::{EventKind, LockStep};
@@ -125,7 +125,7 @@ impl Client {
         transaction.check(key, Condition::Locked(token));
         transaction.write(KeyWrite::Put { key, value: token.to_string().as_bytes() });
         let call_ns = now_ns(self.options.start);
-        let call = clerk.submit(Ask::Transaction(transaction), self.options.timeout);
+        let call = clerk.submit(Op::Transaction(transaction.borrow()).into(), self.options.timeout);
         match clerk.wait(call) {
             Ok(Answer::Written(written)) => {
                 let step = LockStep::Write { is_refused: written.outcome != WriteOutcome::Committed };

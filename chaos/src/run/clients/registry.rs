@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clerk::{Answer, Ask, Clerk, LeaseId, NewLease, Range, WriteOutcome, Written};
-use wire::LeaseOp;
+use wire::{LeaseOp, Op};
 
 use super::Client;
 use super::watcher::found;
@@ -32,7 +32,7 @@ impl Client {
     /// A service registers, renews its lease for some seconds, and ends. `None`: a write had no definite answer, so a new clerk is needed.
     fn live(&mut self, clerk: &mut Clerk) -> Result<Option<()>, String> {
         let ttl_ms = self.rng.u64(2_000..=4_000);
-        let granted = self.write(clerk, Ask::Lease(LeaseOp::Grant { ttl_ms }), EventKind::Grant { ttl_ms })?;
+        let granted = self.write(clerk, Op::Lease(LeaseOp::Grant { ttl_ms }).into(), EventKind::Grant { ttl_ms })?;
         let Some(lease) = granted.map(|written| LeaseId::granted_at(written.position)) else { return Ok(None) };
         for key in 0..KEYS {
             if self.put(clerk, key, lease)?.is_none() {
@@ -45,7 +45,7 @@ impl Client {
             self.pause(pause_ms);
             let written = match self.rng.u32(..8) {
                 0..3 => {
-                    let keep = Ask::Lease(LeaseOp::Keep { lease });
+                    let keep = Op::Lease(LeaseOp::Keep { lease }).into();
                     self.write(clerk, keep, EventKind::Keep { lease: lease.0.get(), ttl_ms })?
                 }
                 3 => self.put(clerk, key, lease)?,
@@ -61,7 +61,8 @@ impl Client {
             }
         }
         if self.rng.bool() {
-            return Ok(self.write(clerk, Ask::Lease(LeaseOp::Revoke { lease }), EventKind::Revoke { lease: lease.0.get() })?.map(drop));
+            let revoke = Op::Lease(LeaseOp::Revoke { lease }).into();
+            return Ok(self.write(clerk, revoke, EventKind::Revoke { lease: lease.0.get() })?.map(drop));
         }
         // It dies. The next service may register the same keys before this lease ends; then they must stay.
         let pause_ms = self.rng.u64(..2 * ttl_ms);
@@ -78,7 +79,7 @@ impl Client {
             true => (NewLease::Ttl { ttl_ms }, EventKind::PutWithTtl { key: key.clone(), value: value.clone(), ttl_ms }),
             false => (lease.into(), EventKind::Put { key: key.clone(), value: value.clone(), lease: lease.0.get() }),
         };
-        self.write(clerk, Ask::PutLeased { key: key.into(), expect: None, lease, value: value.into() }, what)
+        self.write(clerk, Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: value.as_bytes() }.into(), what)
     }
 
     /// `None`: no definite answer.

@@ -1,6 +1,6 @@
 //! The results of calls.
 
-use wire::Written;
+use wire::{Op, Written};
 
 use super::*;
 
@@ -191,7 +191,7 @@ fn a_rejection_is_final_unless_an_earlier_attempt_may_have_taken_effect() {
 #[test]
 fn an_append_that_would_grow_too_long_is_rejected() {
     let (mut script, _) = with_leader();
-    let call = script.submit(Ask::Append { key: b"k".to_vec(), value: b"v".to_vec() });
+    let call = script.submit(Op::Append { key: b"k", value: b"v" }.into());
     let seen = script.take();
     let too_long = Written { outcome: WriteOutcome::ValueTooLong, version: 1, position: Index(12) };
     script.reply(&seen, &Reply::Written(too_long));
@@ -201,7 +201,7 @@ fn an_append_that_would_grow_too_long_is_rejected() {
 #[test]
 fn invalid_requests_are_never_sent() {
     let mut script = Script::new(&["n1:1"]);
-    let big = |len| Ask::Put { key: b"k".to_vec(), value: vec![0; len] };
+    let big = |len| Op::Put { key: b"k", value: &vec![0; len] }.into();
     let long = |len| Ask::Get { key: vec![0; len] };
     let cases = [
         (put(""), RejectedReason::KeyEmpty),
