@@ -1,7 +1,7 @@
 //! Clusters of real nodes, which tests start, kill and pause.
 
 use std::ffi::OsStr;
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
@@ -119,8 +119,8 @@ impl Cluster {
 
     /// Where a node serves HTTP.
     pub fn http_addr(&self, number: usize) -> String {
-        let (host, _) = self.nodes[number].client_addr.rsplit_once(':').expect("HOST:PORT");
-        format!("{host}:{}", place::HTTP_PORT)
+        let client: SocketAddr = self.nodes[number].client_addr.parse().expect("IP:PORT");
+        SocketAddr::new(client.ip(), place::HTTP_PORT).to_string()
     }
 
     /// Starts a node. It appends to its log file.

@@ -52,13 +52,13 @@ mod tests {
         if host::lacks("iptables", "a_firewall_rule_is_removed_even_after_a_panic") {
             return;
         }
-        let address = format!("{}:{}", place::loopback(), place::CLIENT_PORT);
+        let address = SocketAddr::from((place::loopback(), place::CLIENT_PORT));
         let is_there = || {
             let rules = Command::new("iptables").args(["-w", "-S"]).output().expect("iptables runs");
-            String::from_utf8_lossy(&rules.stdout).contains(address.split(':').next().expect("a host"))
+            String::from_utf8_lossy(&rules.stdout).contains(&address.ip().to_string())
         };
         let panicked = std::panic::catch_unwind(|| {
-            let _hole = BlackHole::at(&address);
+            let _hole = BlackHole::at(&address.to_string());
             assert!(!is_there(), "it is there, so this panics");
         });
         assert!(panicked.is_err() && !is_there());

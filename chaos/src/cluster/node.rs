@@ -1,5 +1,6 @@
 //! A node of the cluster: a process on its own host.
 
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -94,8 +95,8 @@ impl Node {
 
     /// Changes its address for peers from the next start on. `known`: where another node is, for the option `--peer`.
     pub(super) fn change_address(&mut self, known: Option<String>) {
-        let next = |(host, port): (&str, &str)| Some(format!("{host}:{}", port.parse::<u16>().ok()?.checked_add(1)?));
-        let address = self.peer_addr.rsplit_once(':').and_then(next).expect("an address with a port that is not the last");
+        let old: SocketAddr = self.peer_addr.parse().expect("IP:PORT");
+        let address = SocketAddr::new(old.ip(), old.port().checked_add(1).expect("not the last port")).to_string();
         self.peer_args = vec!["--listen-peer".to_owned(), address.clone()];
         self.peer_args.extend(known.into_iter().flat_map(|known| ["--peer".to_owned(), known]));
         self.node.peer_addr = address;
