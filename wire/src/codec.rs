@@ -301,6 +301,10 @@ impl<'a, T, F: Field<'a, T>> Field<'a, Option<T>> for Option<F> {
         }
     }
 
+    fn longest_bytes(value: &Option<T>) -> usize {
+        value.as_ref().map_or(0, F::longest_bytes)
+    }
+
     #[cfg(test)]
     fn type_name() -> String {
         format!("optional {}", F::type_name())

@@ -453,6 +453,7 @@ mod tests {
                 Op::Append { key: b"k", value },
                 Op::Cas { key: b"k", expect: Expect::Version(1), value },
                 Op::Cas { key: b"k", expect: Expect::Value(value), value: b"" },
+                Op::PutLeased { key: b"k", expect: Some(Expect::Value(value)), lease: NewLease::Ttl { ttl_ms: 60_000 }, value: b"" },
             ] {
                 assert_eq!(op.validate(), verdict, "{value_len}");
             }
