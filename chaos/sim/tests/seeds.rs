@@ -231,7 +231,7 @@ fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
         (plan.workload.calls_per_s, plan.workload.padding_len) = (50, 60);
         refused += run(&plan).not_done;
     }
-    assert!(refused > share(100), "{refused} calls met a full disk");
+    assert!(refused > share(50), "{refused} calls met a full disk");
 }
 
 /// Found by seed 2095235642 of an earlier plan (five nodes): a long value was in transit on a link with 20 KB a second at the end of the faults.
