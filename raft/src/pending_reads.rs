@@ -28,13 +28,15 @@ pub(crate) enum ReadOrigin {
     Follower(NodeId, ReadToken),
 }
 
-/// A read round: one request to all voters.
+/// A read round: one request to the voters.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Round {
     pub(crate) number: u64,
     /// The commit index when the round began.
     pub(crate) index: Index,
     pub(crate) askers: Vec<ReadOrigin>,
+    /// Otherwise only the quickest voters were asked.
+    pub(crate) asks_all: bool,
 }
 
 /// Pending reads of a leader.
@@ -45,6 +47,8 @@ pub(crate) struct LeaderReads {
     pub(crate) rounds: VecDeque<Round>,
     /// Reads in `waiting` and `rounds`.
     pub(crate) count: usize,
+    /// The voters that have completed a round of all voters, since the last tick.
+    pub(crate) quickest: Vec<NodeId>,
 }
 
 /// Pending reads of a follower.
@@ -80,8 +84,14 @@ impl LeaderReads {
         Ok(())
     }
 
-    pub(crate) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    /// Whether reads wait for a round, or the quickest voters have not answered theirs until the tick.
+    pub(crate) fn needs_round(&self) -> bool {
+        !self.waiting.is_empty() || self.quickest.is_empty() && self.rounds.back().is_some_and(|round| !round.asks_all)
+    }
+
+    /// Whether the newest round goes to this voter.
+    pub(crate) fn asks(&self, voter: NodeId) -> bool {
+        self.rounds.back().is_some_and(|round| round.asks_all) || self.quickest.contains(&voter)
     }
 
     /// The newest running round.
@@ -89,8 +99,8 @@ impl LeaderReads {
         self.rounds.back().map(|round| round.number)
     }
 
-    pub(crate) fn start_round(&mut self, number: u64, index: Index) {
-        self.rounds.push_back(Round { number, index, askers: mem::take(&mut self.waiting) });
+    pub(crate) fn start_round(&mut self, number: u64, index: Index, asks_all: bool) {
+        self.rounds.push_back(Round { number, index, askers: mem::take(&mut self.waiting), asks_all });
     }
 
     /// The pending reads of this node itself, which fail when leadership ends.

@@ -4,6 +4,9 @@
 //! reads share such a round. Rounds are numbered, so that a reply to an earlier one does not count for a later one; the number goes with the
 //! incarnation of the process, since a restarted one counts from 1 again. A follower requests such an index from its leader and reads its own state.
 //! There are no leases: no clock is trusted.
+//!
+//! The messages of rounds are most of the work of a leader that serves many reads. So only the first round of a tick goes to all voters. While nothing is
+//! written, the others go to the majority that has answered that one first. If one of these fails, the next tick asks all voters again.
 
 use core::mem;
 
@@ -57,7 +60,7 @@ impl Raft {
     /// Whether waiting reads could start a round or a request now.
     pub(crate) fn can_start_reads(&self) -> bool {
         match &self.role {
-            Role::Leader(leader) => leader.reads.has_waiting() && self.own_term_committed(),
+            Role::Leader(leader) => leader.reads.needs_round() && self.own_term_committed(),
             Role::Follower(follower) => follower.reads.has_waiting(),
             _ => false,
         }
@@ -72,7 +75,11 @@ impl Raft {
         }
         let Role::Leader(leader) = &mut self.role else { return false };
         self.read_rounds += 1;
-        leader.reads.start_round(self.read_rounds, self.commit_index);
+        // A voter that syncs entries answers late.
+        let is_idle = |voter| leader.progress.get(&voter).is_some_and(|peer| peer.match_index() == self.log.last_index());
+        let is_quick = |voter| voter == self.config.id || leader.reads.quickest.contains(&voter) && is_idle(voter);
+        let asks_all = leader.reads.quickest.is_empty() || !self.membership.is_quorum(is_quick);
+        leader.reads.start_round(self.read_rounds, self.commit_index, asks_all);
         true
     }
 
@@ -112,6 +119,9 @@ impl Raft {
             self.membership.agreed(|voter| if voter == me { newest } else { progress.get(&voter).map_or(0, |p| p.round_acked) });
         while let Some(round) = reads.rounds.pop_front_if(|round| round.number <= confirmed) {
             reads.count -= round.askers.len();
+            if round.asks_all && reads.quickest.is_empty() {
+                reads.quickest.extend(progress.iter().filter(|(_, peer)| round.number <= peer.round_acked).map(|(voter, _)| voter));
+            }
             for origin in round.askers {
                 match origin {
                     ReadOrigin::Here(read) => self.read_results.confirmed.push((read, round.index)),

@@ -99,6 +99,7 @@ impl Raft {
     pub(crate) fn tick_leader(&mut self, ticks: u32) {
         let Role::Leader(leader) = &mut self.role else { return };
         leader.now += u64::from(ticks);
+        leader.reads.quickest.clear();
         let (me, now, election_ticks) = (self.config.id, leader.now, u64::from(self.config.election_ticks));
         let last = self.log.last_index();
         for peer in leader.progress.values_mut() {
@@ -160,7 +161,7 @@ impl Raft {
             let committed_there = commit_index.min(progress.match_index());
             let has_new_commit = leader.commit_update_due && progress.commit_sent < committed_there;
             progress.repeat_due |= leader.heartbeat_due;
-            if leader.heartbeat_due || has_new_commit || (is_new_round && is_voter) {
+            if leader.heartbeat_due || has_new_commit || (is_new_round && is_voter && leader.reads.asks(*peer)) {
                 let read_token = token.filter(|_| is_voter);
                 self.outbox.push((*peer, Message::Heartbeat { term, leader_commit: commit_index, read_token }));
                 progress.commit_sent = progress.commit_sent.max(committed_there);

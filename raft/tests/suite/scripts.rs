@@ -304,6 +304,7 @@ scripts! {
     read_reply_for_an_earlier_incarnation_does_not_count
     read_waits_for_a_majority
     read_waits_for_the_first_commit_of_a_term
+    reads_ask_the_quickest_majority_until_the_next_tick
     rejections_skip_whole_terms
     repeated_and_reordered_appends_do_no_harm
     restart_from_snapshot_and_tail
