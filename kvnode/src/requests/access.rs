@@ -146,7 +146,8 @@ impl<D: Disk> Node<D> {
             return None;
         }
         self.deny(client, |user| match wanted {
-            ReadQuery::Value(key) | ReadQuery::StaleValue(key) | ReadQuery::Claim((key, _)) => need(user, Role::Read, key),
+            ReadQuery::Value(key) | ReadQuery::StaleValue(key) => need(user, Role::Read, key),
+            ReadQuery::Claim((name, _)) => need(user, Role::Read, name),
             ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => keys.iter().try_for_each(|key| need(user, Role::Read, key)),
             ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => need_range(user, range),
             ReadQuery::Page(scan) => self.requests.scans.range(client, *scan).map_or(Ok(()), |range| need_range(user, range)),

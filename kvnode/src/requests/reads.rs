@@ -7,6 +7,7 @@ use raft::Index;
 use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{ClientId, RequestId};
 use crate::state::history::ChangeRef;
+use crate::state::key::Key;
 use crate::state::locks::ClaimId;
 
 pub(crate) struct WaitingRead {
@@ -17,9 +18,9 @@ pub(crate) struct WaitingRead {
 /// What to read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ReadQuery {
-    Value(Box<[u8]>),
+    Value(Key),
     /// The same, from the state that this node has applied.
-    StaleValue(Box<[u8]>),
+    StaleValue(Key),
     /// Several keys.
     Values(Vec<Box<[u8]>>),
     /// The same, from the state that this node has applied.
@@ -234,7 +235,7 @@ mod tests {
 
     fn next_key(waiting: &mut WaitingReads) -> Option<Box<[u8]>> {
         match waiting.pop_ready()?.wanted {
-            ReadQuery::Value(key) => Some(key),
+            ReadQuery::Value(key) => Some(key[..].into()),
             other => panic!("{other:?}"),
         }
     }
