@@ -84,7 +84,7 @@ fn metrics_show_what_the_cluster_does() {
     assert!(value(&text, "kvnode_requests_total{kind=\"write\",outcome=\"done\"}") >= 10.0, "{text}");
     assert!(value(&text, "kvnode_request_seconds_sum{kind=\"write\"}") > 0.0, "{text}");
     assert!(value(&text, "kvnode_sync_seconds_count") >= 10.0, "{text}");
-    assert!(value(&text, "kvnode_slow_turn_seconds{rank=\"1\",step=\"apply\"}") > 0.0, "{text}");
+    assert!(value(&text, "kvnode_slow_turn_seconds{rank=\"1\",step=\"send\"}") > 0.0, "every turn has this step: {text}");
     let reason =
         text.lines().find_map(|line| line.strip_prefix("kvnode_last_won_election_age_seconds{")?.split('"').nth(3)).expect("it has won");
     assert!(value(&text, &format!("kvnode_elections_total{{reason=\"{reason}\"}}")) >= 1.0, "{text}");
