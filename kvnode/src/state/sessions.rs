@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use byteorder::{ByteOrder, LE};
 use raft::{CoverageMarks, Index};
 use wire::client::Written;
 use wire::command::{CallId, SessionId};
@@ -38,11 +39,14 @@ struct Session {
     first_unanswered: u64,
     /// By sequence number. They are small and never contain values.
     replies: Vec<(u64, Written)>,
+    /// No reply has a higher number. Most calls do, and so need no search.
+    seq_max: u64,
 }
 
 impl Session {
     fn check(&self, call: &CallId) -> Admission {
-        match self.replies.iter().find(|(seq, _)| *seq == call.seq) {
+        let candidates = if call.seq <= self.seq_max { &self.replies[..] } else { &[] };
+        match candidates.iter().find(|(seq, _)| *seq == call.seq) {
             Some((_, written)) => Admission::Repeated(*written),
             None => in_window(call, self.first_unanswered.max(call.first_unanswered)),
         }
@@ -140,6 +144,7 @@ impl Sessions {
             session.replies.reserve_exact(1); // most sessions write once; the default capacity of four would make the table half as large again
         }
         session.replies.push((call.seq, written));
+        session.seq_max = session.seq_max.max(call.seq);
     }
 
     /// With other limits, for tests.
@@ -157,7 +162,8 @@ impl Sessions {
         let SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies } = image;
         let is_new = !self.table.contains_key(&id) && !self.by_activity.contains_key(&last_active_index);
         if is_new {
-            self.insert(id, Session { last_active_index, last_active_ms, first_unanswered, replies });
+            let seq_max = replies.iter().map(|(seq, _)| *seq).max().unwrap_or(0);
+            self.insert(id, Session { last_active_index, last_active_ms, first_unanswered, replies, seq_max });
         }
         is_new
     }
@@ -202,8 +208,13 @@ impl Sessions {
             self.coverage.mark("a session is evicted for a new one");
             while !self.evict_longest_idle() {}
         }
-        let session =
-            Session { last_active_index: index, last_active_ms: time_ms, first_unanswered: call.first_unanswered, replies: Vec::new() };
+        let session = Session {
+            last_active_index: index,
+            last_active_ms: time_ms,
+            first_unanswered: call.first_unanswered,
+            replies: Vec::new(),
+            seq_max: 0,
+        };
         self.insert(call.session, session);
     }
 
@@ -240,9 +251,8 @@ impl Sessions {
 
 fn session_digest(id: SessionId, session: &Session) -> u64 {
     let bytes = id.0.to_le_bytes();
-    let (low, high) = bytes.split_at(8);
-    let half = |half: &[u8]| half.iter().rev().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte));
-    [half(high), session.last_active_index.0, session.first_unanswered].into_iter().fold(mix(half(low)), |digest, part| mix(digest ^ part))
+    let (low, high) = (LE::read_u64(&bytes), LE::read_u64(&bytes[size_of::<u64>()..]));
+    [high, session.last_active_index.0, session.first_unanswered].into_iter().fold(mix(low), |digest, part| mix(digest ^ part))
 }
 
 #[cfg(test)]
