@@ -57,7 +57,6 @@ pub use node::Node;
 pub use outbox::Outbox;
 pub use program::{definition, main};
 pub use requests::audit::AuditRecord;
-pub use requests::clients::FrameOutcome;
 pub use requests::identities::Credentials;
 pub use requests::request_id::ClientId;
 pub use server::limits::LINK_OUTPUT_BYTES_MAX;

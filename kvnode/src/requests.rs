@@ -4,7 +4,6 @@
 mod access; // what each client may do
 pub(crate) mod audit; // audit records
 mod cached; // writes of keys that clients cache
-pub(crate) mod clients; // frames from clients
 pub(crate) mod identities; // the users of connections
 mod members; // requests for the cluster itself
 mod operators; // pending membership changes and transfers
@@ -19,8 +18,9 @@ mod watches; // watches that wait for a change
 pub(crate) mod writes; // pending writes
 
 use data::Disk;
-use raft::{Index, ProposeError, ReadError, ReadId};
+use raft::{ClusterId, Index, ProposeError, ReadError, ReadId};
 use wire::command::{Command, Op};
+use wire::hello::{Refused, Welcome};
 use wire::limits::{KEY_LEN_MAX, KEYS_LEN_MAX, LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
     BusyReason, ClaimState, Item, KeyWrite, LeaseOp, LeaseStatus, LockClaim, LockOp, Page, RejectedReason, Reply, Request, Role, Scan,
@@ -34,10 +34,23 @@ use crate::state::keyspace::KEY_BYTES;
 use crate::state::locks::ClaimId;
 use crate::state::sessions::Admission;
 use cached::Since;
+use identities::Credentials;
 use reads::{Range, ReadQuery, WaitingRead};
 use request_id::{AddressedReply, ClientId, RequestId, RequestKind};
 
 impl<D: Disk> Node<D> {
+    /// A client has greeted. It may name the cluster that it expects.
+    pub fn client_greeted(
+        &mut self,
+        client: ClientId,
+        cluster_id: Option<ClusterId>,
+        credentials: Credentials,
+    ) -> Result<Welcome, Refused> {
+        cluster_id.map_or(Ok(()), |theirs| self.check_cluster("client", theirs))?;
+        self.identify(client, credentials)?;
+        Ok(self.welcome())
+    }
+
     /// Handles a request, which had been received at `now_us`.
     pub fn request(&mut self, client: ClientId, request_id: u64, request: Request<'_>, now_us: u64) {
         self.replica.clock.read(now_us);

@@ -201,10 +201,7 @@ impl World {
                 let id = self.hosts[node].identity.node;
                 self.checker.asked(id, ClientId(number), request_id, &request);
                 let now_us = self.hosts[node].clock.micros(self.now_us);
-                self.pass_input(node, Source::Client, |node| {
-                    let asked = node.client_frame(ClientId(number), frame, now_us, &mut Vec::new());
-                    assert_eq!(asked, Ok(kvnode::FrameOutcome::Pending), "what a clerk asks is known");
-                });
+                self.pass_input(node, Source::Client, |node| node.request(ClientId(number), request_id, request, now_us));
                 continue;
             }
             let Ok(Hello::Client { cluster_id, .. }) = wire::decode_hello(frame) else { panic!("a clerk greets as one") };

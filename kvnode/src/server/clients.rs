@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use crate::FrameOutcome;
 use wire::limits::READ_BUFFER_LEN;
+use wire::{RejectedReason, Reply, RequestError};
 
 use super::Server;
 use super::connection::{CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
@@ -49,9 +49,17 @@ impl Server {
             let ConnectionState::Client(client) = state else { unreachable!("a client stays one") };
             whole = true;
             *request_bytes += frame.body.len();
-            match node.client_frame(client_id(key), frame, clock.micros(received), output.buffer())? {
-                FrameOutcome::Pending => client.in_flight += 1,
-                FrameOutcome::Answered => answered = true,
+            match wire::decode_request(frame) {
+                Ok((request_id, request)) => {
+                    node.request(client_id(key), request_id, request, clock.micros(received));
+                    client.in_flight += 1;
+                }
+                // The client is newer than this node. It gets an error, and may continue with requests that both know.
+                Err(RequestError::Unknown { request_id, .. }) => {
+                    wire::encode_reply(request_id, &Reply::Rejected { reason: RejectedReason::Version }, output.buffer());
+                    answered = true;
+                }
+                Err(error @ RequestError::Malformed(_)) => return Err(error.into()),
             }
             paused = !client.may_send_request(output.len());
             client.paused = paused;
