@@ -10,7 +10,7 @@ use clerk::Options;
 
 use crate::client::{Client, Failed};
 
-/// The pause between two appends of a client in a quick run. Without it a load takes a whole core, also while its test only waits.
+/// The pause between two appends of a light load in a quick run. Without it a load takes a whole core, also while its test only waits.
 const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The result of one append.
@@ -100,16 +100,21 @@ pub struct Load {
 
 impl Load {
     pub fn start(endpoints: &str, clients: usize) -> Load {
-        Load::start_with(endpoints, clients, None)
+        Load::spawn(endpoints, clients, None, Duration::ZERO)
     }
 
-    pub fn start_with(endpoints: &str, clients: usize, tls: Option<clerk::clerk::Tls>) -> Load {
+    /// For tests that mostly wait, and need no write in flight at a certain moment.
+    pub fn start_light(endpoints: &str, clients: usize, tls: Option<clerk::clerk::Tls>) -> Load {
+        Load::spawn(endpoints, clients, tls, if effort::is_quick() { QUICK_PAUSE } else { Duration::ZERO })
+    }
+
+    fn spawn(endpoints: &str, clients: usize, tls: Option<clerk::clerk::Tls>, pause: Duration) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let done = Arc::new(AtomicUsize::new(0));
         let options = Options { timeout: Duration::from_secs(20), tls, ..Options::default() };
         let clients = (0..clients).map(|client| {
             let (stop, done, clerk) = (stop.clone(), done.clone(), Client::with_options(endpoints, options.clone()));
-            std::thread::spawn(move || append_until(&stop, &done, client, clerk))
+            std::thread::spawn(move || append_until(&stop, &done, client, clerk, pause))
         });
         Load { clients: clients.collect(), stop, done, options }
     }
@@ -154,7 +159,7 @@ impl Load {
     }
 }
 
-fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk: Client) -> (Vec<Told>, Duration) {
+fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk: Client, pause: Duration) -> (Vec<Told>, Duration) {
     let (mut told, mut longest) = (Vec::new(), Duration::ZERO);
     while !stop.load(Ordering::Relaxed) {
         let start = Instant::now();
@@ -167,9 +172,7 @@ fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk:
             Err(Failed::Unknown(_)) => Told::Unknown,
         });
         longest = longest.max(start.elapsed());
-        if effort::is_quick() {
-            crate::wait::let_pass(QUICK_PAUSE);
-        }
+        crate::wait::let_pass(pause);
     }
     (told, longest)
 }

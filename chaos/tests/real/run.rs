@@ -20,10 +20,6 @@ fn run(out: &Path, flags: &[&str]) -> Ran {
     Ran::run(chaos(&words), b"")
 }
 
-fn rate() -> &'static str {
-    if effort::is_quick() { "--rate=100" } else { "--rate=300" }
-}
-
 fn result(out: &Path) -> Value {
     let text = std::fs::read_to_string(out.join("latest/result.json")).expect("result.json");
     serde_json::from_str(&text).expect("JSON")
@@ -42,7 +38,7 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     let dir = place::directory();
     let out = dir.path().join("runs");
     // This plan kills a leader, so the next one is elected without a timeout.
-    let flags = ["--nodes=3", "--time=10s", "--clients=6", rate(), "--faults=kill,pause,partition", "--seed=10"];
+    let flags = ["--nodes=3", "--time=10s", "--clients=6", "--rate=300", "--faults=kill,pause,partition", "--seed=10"];
     run(&out, &flags).expect_code(0);
     let result = result(&out);
     assert_eq!((result["verdict"].as_str(), result["exit_code"].as_u64()), (Some("passed"), Some(0)), "{result:#}");
@@ -69,7 +65,7 @@ fn no_write_is_lost_while_one_machine_after_the_other_is_replaced() {
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", rate(), "--faults=replace", "--seed=4"]).expect_code(0);
+    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=replace", "--seed=4"]).expect_code(0);
     let plan = lines(dir.path(), "plan.jsonl");
     assert!(plan.len() > 2 && plan.iter().any(|step| step["inject"] == "replace leader"), "another seed is needed: {plan:?}");
 }
@@ -80,7 +76,7 @@ fn nodes_find_each_other_after_any_number_of_them_has_moved() {
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", rate(), "--faults=move", "--seed=4"]).expect_code(0);
+    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=move", "--seed=4"]).expect_code(0);
     let plan = lines(dir.path(), "plan.jsonl");
     assert!(
         ["move leader", "move all"].iter().all(|fault| plan.iter().any(|step| step["inject"] == *fault)),
@@ -94,7 +90,7 @@ fn a_new_cluster_of_the_leader_has_every_acknowledged_write() {
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", rate(), "--faults=recover", "--seed=4"]).expect_code(0);
+    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=recover", "--seed=4"]).expect_code(0);
     let faults = lines(dir.path(), "faults.jsonl");
     assert!(faults.iter().any(|line| line["fault"] == "recover leader" && line["effect"]["killed"] == 3), "{faults:?}");
 }
@@ -105,7 +101,7 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", rate(), "--faults=remove,transfer", "--seed=4"]).expect_code(0);
+    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=remove,transfer", "--seed=4"]).expect_code(0);
     let plan = lines(dir.path(), "plan.jsonl");
     assert!(plan.iter().any(|step| step["inject"] == "remove leader"), "another seed is needed: {plan:?}");
     let faults = lines(dir.path(), "faults.jsonl");
@@ -120,7 +116,7 @@ fn clients_notice_nothing_while_nodes_change_between_two_versions() {
     }
     let dir = place::directory();
     let next = format!("--other-kvnode={}", programs::kvnode_next().display());
-    let flags = ["--nodes=3", "--time=12s", "--clients=6", rate(), "--faults=restart,kill", "--seed=4", &next];
+    let flags = ["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=restart,kill", "--seed=4", &next];
     run(dir.path(), &flags).expect_code(0);
     let log = |name: &str| std::fs::read_to_string(dir.path().join("latest").join(name)).expect(name);
     let logs = ["n1.log", "n2.log", "n3.log"].map(log).concat();
