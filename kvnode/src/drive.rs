@@ -119,11 +119,6 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Whether `maintain` has something to do.
-    pub fn needs_maintenance(&self) -> bool {
-        self.replica.needs_maintenance()
-    }
-
     /// Prepares and frees files of the log. Call it once per turn, after the last `drive`.
     pub fn maintain(&mut self) -> Result<(), NodeError> {
         Ok(self.replica.maintain()?)

@@ -250,11 +250,6 @@ impl<D: Disk> Replica<D> {
 
     // The log's files.
 
-    /// Whether `maintain` has something to do.
-    pub(crate) fn needs_maintenance(&self) -> bool {
-        self.store.needs_prepare() || self.is_seal_due() || self.is_trim_due()
-    }
-
     /// Prepares and frees files, a little at a time.
     pub(crate) fn maintain(&mut self) -> Result<(), data::StoreError> {
         if self.is_seal_due() {

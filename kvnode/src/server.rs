@@ -511,8 +511,8 @@ impl Server {
     }
 
     fn handle_peer_event(&mut self, peer: NodeId, event: Option<PeerEvent>) {
-        if let Some(PeerEvent::ProcessGone) = event {
-            self.node.leader_lost(peer);
+        if let Some(event) = event {
+            event.report(peer, &mut self.node);
         }
     }
 

@@ -218,10 +218,10 @@ impl World {
     }
 
     fn report_peer_event(&mut self, node: usize, peer: usize, event: Option<PeerEvent>) {
-        if let Some(PeerEvent::ProcessGone) = event {
+        if let Some(event) = event {
             tell!(self, "n{} learns that the process of n{} is gone", node + 1, peer + 1);
             let peer = self.hosts[peer].identity.node;
-            self.pass_input(node, Source::Peer, |node| node.leader_lost(peer));
+            self.pass_input(node, Source::Peer, |node| event.report(peer, node));
         }
     }
 

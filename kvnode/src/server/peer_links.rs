@@ -3,9 +3,12 @@
 use std::ops::{Index, IndexMut};
 use std::time::Instant;
 
+use data::Disk;
+use raft::NodeId;
 use wire::Purpose;
 
-use super::link::{Link, LinkTimeouts};
+use super::link::{Link, LinkTimeouts, PeerEvent};
+use crate::node::Node;
 
 #[derive(Clone, Debug)]
 pub struct PeerLinks([Link; 3]);
@@ -35,6 +38,14 @@ impl PeerLinks {
     pub fn has_room(purpose: Purpose, unsent_len: usize, len: usize, unsent_len_max: usize) -> bool {
         // On a slow link a second chunk of a snapshot would only delay the first.
         unsent_len == 0 || purpose != Purpose::Snapshot && unsent_len + len <= unsent_len_max
+    }
+}
+
+impl PeerEvent {
+    pub fn report<D: Disk>(self, peer: NodeId, node: &mut Node<D>) {
+        match self {
+            PeerEvent::ProcessGone => node.leader_lost(peer),
+        }
     }
 }
 
