@@ -174,8 +174,8 @@ impl World {
         None
     }
 
-    /// Ends a pause. All waiting events are read before ticks are counted, as in the real loop: no election starts while a heartbeat of the
-    /// leader is unread.
+    /// Ends a pause. As in the real loop, peers are read before ticks are counted, so no election starts while a heartbeat of the leader
+    /// is unread. Clients are read afterwards.
     pub(crate) fn wake(&mut self, node: usize, incarnation: u64) {
         if self.hosts[node].incarnation != incarnation || self.hosts[node].process.is_none() || self.is_paused(node) {
             return; // the pause was extended: another event will end it
@@ -184,15 +184,22 @@ impl World {
         if self.is_paused(node) || self.hosts[node].process.is_none() {
             return; // the next save has begun, or the process has ended
         }
-        let inbox = std::mem::take(&mut self.hosts[node].inbox);
-        self.waking = Some(node);
-        inbox.into_iter().for_each(|event| self.handle(event));
-        self.waking = None;
-        self.turn(node, TurnKind::Timer);
+        let (of_clients, of_peers): (Vec<_>, Vec<_>) = self.hosts[node].inbox.drain(..).partition(|event| matches!(event, Event::Wire(_)));
+        self.take_in_one_turn(node, of_peers);
+        if !of_clients.is_empty() {
+            self.take_in_one_turn(node, of_clients);
+        }
         self.serve_links(node);
         if std::mem::take(&mut self.hosts[node].tick_postponed) {
             self.next_tick(node, incarnation);
         }
+    }
+
+    fn take_in_one_turn(&mut self, node: usize, events: Vec<Event>) {
+        self.waking = Some(node);
+        events.into_iter().for_each(|event| self.handle(event));
+        self.waking = None;
+        self.turn(node, TurnKind::Timer);
     }
 
     pub(crate) fn tick(&mut self, node: usize, incarnation: u64) {

@@ -292,8 +292,10 @@ impl Network {
         if connection.up.is_none() {
             return Posted::NotConnected;
         }
-        let [queued_len, frame_len, len_max] =
-            [connection.queued_bytes, len, plan.queue_bytes_max].map(|len| usize::try_from(len).expect("it fits into memory"));
+        // Earlier chunks of a snapshot that are only on their way have left the server's buffer.
+        let has_left = purpose == Purpose::Snapshot && connection.free_at_us <= now_us && connection.stalled.is_empty();
+        let [queued_len, frame_len, len_max] = [if has_left { 0 } else { connection.queued_bytes }, len, plan.queue_bytes_max]
+            .map(|len| usize::try_from(len).expect("it fits into memory"));
         if !PeerLinks::has_room(purpose, queued_len, frame_len, len_max) {
             return Posted::QueueFull;
         }
