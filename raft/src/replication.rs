@@ -159,7 +159,8 @@ impl Raft {
         for (peer, progress) in &mut leader.progress {
             let is_voter = self.membership.voters.contains(peer);
             let committed_there = commit_index.min(progress.match_index());
-            let has_new_commit = leader.commit_update_due && progress.commit_sent < committed_there;
+            // A follower that has asked for the round needs the commit index, too.
+            let has_new_commit = (leader.commit_update_due || is_new_round && is_voter) && progress.commit_sent < committed_there;
             progress.repeat_due |= leader.heartbeat_due;
             if leader.heartbeat_due || has_new_commit || (is_new_round && is_voter && leader.reads.asks(*peer)) {
                 let read_token = token.filter(|_| is_voter);
