@@ -240,6 +240,26 @@ fn without_kvnode_the_demo_prints_the_searched_places() {
     assert!(stderr.contains(place.dir.path().join("kvnode").to_str().unwrap()) && stderr.contains("PATH"), "{stderr}");
 }
 
+#[test]
+fn the_demo_takes_other_ports_if_one_is_in_use() {
+    let place = Place::new();
+    // The demo runs the kvnode beside it. This one lets the first start of n3 fail, once the demo has talked to the others.
+    let (kvcli, kvnode) = (place.state.path().join("kvcli"), place.state.path().join("kvnode"));
+    std::fs::hard_link(KVCLI, &kvcli).unwrap();
+    let script = r#"#!/bin/sh
+case "$*" in run*/n3*) mkdir "$0.failed" 2>/dev/null && { sleep 1; echo Address already in use >&2; exit 69; };; esac
+exec "$REAL" "$@"
+"#;
+    // Another process writes it: a file that this one has open while a thread forks cannot be executed.
+    assert!(Command::new("sh").args(["-c", r#"echo "$1" > "$0" && chmod +x "$0""#]).arg(&kvnode).arg(script).status().unwrap().success());
+    let mut demo = Command::new(kvcli);
+    demo.arg("demo").env("TMPDIR", place.dir.path()).env("REAL", Path::new(KVCLI).with_file_name("kvnode"));
+    let output = demo.stdin(Stdio::null()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(kvnode.with_extension("failed").exists());
+    place.assert_nothing_left();
+}
+
 /// A demo on a pseudo-terminal.
 struct Typist {
     child: Child,

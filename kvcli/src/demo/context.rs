@@ -41,18 +41,24 @@ pub(super) struct DemoContext {
     clerk: Clerk,
 }
 
+fn status_clerk(cluster: &LocalCluster) -> anyhow::Result<Clerk> {
+    let options = Options { timeout: ANSWER_WAIT_MAX, ..Options::default() };
+    Ok(Clerk::new(cluster.nodes.iter().map(|node| &node.client_addr), options)?)
+}
+
 impl DemoContext {
     pub(super) fn new(cluster: LocalCluster, interrupts: Interrupts, kvcli: std::path::PathBuf) -> anyhow::Result<DemoContext> {
-        let options = Options { timeout: ANSWER_WAIT_MAX, ..Options::default() };
-        let clerk = Clerk::new(cluster.nodes.iter().map(|node| &node.client_addr), options)?;
-        Ok(DemoContext { cluster, interrupts, kvcli, clerk })
+        Ok(DemoContext { clerk: status_clerk(&cluster)?, cluster, interrupts, kvcli })
     }
 
     /// Waits until all nodes follow the same leader. Starts again if another process has taken a port.
     pub(super) fn open(&mut self) -> anyhow::Result<()> {
         for _ in 1..STARTS_MAX {
             match self.wait_ready() {
-                Err(error) if error.downcast_ref().is_some_and(NodeFailed::is_port_clash) => self.cluster.start_over()?,
+                Err(error) if error.downcast_ref().is_some_and(NodeFailed::is_port_clash) => {
+                    self.cluster.start_over()?;
+                    self.clerk = status_clerk(&self.cluster)?;
+                }
                 other => return other,
             }
         }
