@@ -491,7 +491,8 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     let spent = cpu_ticks(cluster.pid(leader)) - before;
     assert!(spent < 20, "{spent} of 200 hundredths of a second");
     let lines = [of_peers, of_clients].map(|what| said(&cluster, what));
-    assert!(lines.iter().all(|count| *count <= SOURCES), "more than one line for each address: {lines:?}\n{}", cluster.log(leader));
+    // The clients of this test have one more address.
+    assert!(lines.iter().all(|count| *count <= SOURCES + 1), "more than one line for each address: {lines:?}\n{}", cluster.log(leader));
 
     drop(crowds);
     let mut client = Client::new(&cluster.endpoints_of([leader]), WAIT_MAX);
