@@ -19,7 +19,7 @@ pub(crate) const BUILD: [&str; 6] = ["test", "--workspace", "--no-run", "--lib",
 pub(crate) struct Options {
     /// Install missing system packages without asking.
     install: bool,
-    /// All seeds and rounds (see the crate `effort`), and the labs' cases in every tier that has them.
+    /// All seeds and rounds (see the crate `effort`), and the tests on real processes of what is simulated, too.
     full: bool,
     seed: u64,
     filter: Option<String>,
@@ -72,6 +72,18 @@ const THREADS: usize = 6;
 /// The test programs in `tests` directories that simulate clusters, and those that start real ones.
 const SIMULATE: [&str; 6] = ["labs", "regressions", "seeds", "sim", "trace", "world"];
 const START_CLUSTERS: [&str; 2] = ["real", "whole"];
+
+/// Long runs of real processes under random faults that the simulation injects, too. Only `--full` runs these.
+const LONG_RUNS: [&str; 8] = [
+    "run::no_write_is_lost_while_one_machine_after_the_other_is_replaced",
+    "run::no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred",
+    "run::nodes_find_each_other_after_any_number_of_them_has_moved",
+    "run::a_new_cluster_of_the_leader_has_every_acknowledged_write",
+    "run::clients_notice_nothing_while_nodes_change_between_two_versions",
+    "random_kills::five_nodes_under_kills_and_pauses_lose_and_duplicate_nothing",
+    "paused::a_leader_paused_for_5_s_under_load_answers_nothing_stale",
+    "many_keys::a_counter_updated_by_16_processes_is_exact_although_the_leader_is_killed",
+];
 
 /// `skipped`: tests on real processes that are left out.
 fn tiers(skipped: &BTreeSet<String>) -> Result<[Tier; 3]> {
@@ -148,7 +160,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let run = Run::new(options, &host)?;
     let before = run.traces();
 
-    let skipped = if options.full || options.filter.is_some() { BTreeSet::new() } else { labs::also_simulated()? };
+    let mut skipped = BTreeSet::new();
+    if !options.full && options.filter.is_none() {
+        skipped.extend(labs::also_simulated()?.into_iter().chain(LONG_RUNS.map(String::from)));
+    }
     let tiers = tiers(&skipped)?;
     let mut outcomes = vec![run.build()];
     if outcomes[0].failed == 0 {
@@ -165,7 +180,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     outcomes.push(run.nothing_left(&before, &outcomes));
     if !skipped.is_empty() {
-        println!("\n--full adds five times the seeds, and {} tests on real processes of lab cases that were simulated here", skipped.len());
+        println!("\n--full adds five times the seeds, and {} tests on real processes of what was simulated here", skipped.len());
     }
     report(options, &outcomes)
 }
