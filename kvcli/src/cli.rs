@@ -201,8 +201,9 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: LeaseCommand,
     },
-    /// Run COMMAND while holding the lock NAME, and exit with its exit code. The command is stopped before another client can get the lock.
+    /// Run COMMAND while holding the lock NAME, and exit with its exit code. If the lock is lost meanwhile, the exit code is never 0.
     ///
+    /// COMMAND follows `--`. It is stopped before another client can get the lock, unless kvcli itself is paused or killed.
     /// KV_LOCK_TOKEN is set for COMMAND: a transaction with `check-lock NAME TOKEN` changes nothing once the lock has been lost. Without COMMAND it prints
     /// the token and holds the lock until Ctrl-C.
     #[command(after_help = "Examples:\n  kvcli lock backup -- ./backup.sh\n  kvcli lock --list")]
@@ -645,7 +646,7 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse_timeout(text)?;
     match ttl.as_millis() {
         ms if ms < TTL_MS_MIN.into() => Err(format!("{text:?} is too short: a lease lasts at least {TTL_MS_MIN}ms")),
-        ms if ms > TTL_MS_MAX.into() => Err(format!("{text:?} is too long: a lease lasts at most ten years; a key without one stays")),
+        ms if ms > TTL_MS_MAX.into() => Err(format!("{text:?} is too long: a lease lasts at most ten years")),
         _ => Ok(ttl),
     }
 }

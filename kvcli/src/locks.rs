@@ -40,11 +40,7 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     }
     let name = settings.namespace.stored_key(name).map_err(|reason| plainly(ClerkError::Rejected { reason }))?;
     let began = Instant::now();
-    let lock = clerk.claim_lock(name.clone(), args.shared, args.ttl).map_err(|error| match error {
-        // If there is a claim, it ends by itself. The command has not run.
-        ClerkError::Unknown { endpoints, .. } => plainly(ClerkError::NotDone { endpoints }),
-        error => plainly(error),
-    })?;
+    let lock = clerk.claim_lock(name.clone(), args.shared, args.ttl).map_err(not_run)?;
     let mut caught = ending_signals();
     caught.extend([Signal::SIGQUIT, Signal::SIGCHLD, Signal::SIGTTOU]);
     let signals = Interrupts::of(&caught)?;
@@ -52,6 +48,14 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     let result = held(&mut clerk, lock, &name, began, args, settings, &signals);
     clerk.unwatch_descriptor(signals.descriptor()).map_err(plainly)?;
     result
+}
+
+/// The command has not run. If there is a claim, it ends by itself.
+fn not_run(error: ClerkError) -> Failure {
+    match error {
+        ClerkError::Unknown { endpoints, .. } => plainly(ClerkError::NotDone { endpoints }),
+        error => plainly(error),
+    }
 }
 
 /// Waits for the lock, runs the command or waits for a signal, and releases the lock.
@@ -68,24 +72,32 @@ fn held(
         let left = args.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.elapsed()));
         let signal = received(signals);
         if signal.is_some() || left.is_zero() {
-            let _ = clerk.unlock(lock); // without an answer the claim ends by itself
-            return Err(signal.map_or_else(|| taken(clerk, name, args), Failure::Stopped));
+            return Err(match (signal, clerk.unlock(lock)) {
+                (Some(signal), _) => Failure::Stopped(signal),
+                (None, Ok(_)) => taken(clerk, name, args),
+                (None, Err(error)) => not_run(error),
+            });
         }
         clerk.wait_for_lock(&mut lock, left).map_err(plainly)?;
     }
     if args.command.is_empty() {
         let result = wait(clerk, &mut lock, args, settings, signals);
-        let _ = clerk.unlock(lock); // the same
+        let _ = clerk.unlock(lock); // without an answer the claim ends by itself
         return result;
     }
-    let result = run_command(clerk, &mut lock, &args.command, settings, signals);
+    let result = run_command(clerk, &mut lock, args, settings, signals);
     let left = lock.left();
     match clerk.unlock(lock) {
         Ok(true) => {}
         Err(_) if !left.is_zero() => output::warn(settings.mode, &format!("no node answers: the lock expires in {}", shown_time(left))),
-        _ => output::warn(settings.mode, "the lock had ended before the command did"),
+        _ if result.is_ok() => return Err(lost(args)),
+        _ => {}
     }
     result
+}
+
+fn lost(args: &LockArgs) -> Failure {
+    Failure::No(format!("the lock {} was lost: it could not be renewed in time, or was released", shown(args.name.as_ref())))
 }
 
 /// The next signal that is meant for us or for the command.
@@ -110,15 +122,15 @@ fn wait(clerk: &mut Clerk, lock: &mut Lock, args: &LockArgs, settings: &Settings
         }
         clerk.keep_lock(lock, Duration::MAX).map_err(plainly)?;
     }
-    Err(Failure::No(format!("the lock {} has ended: it could not be renewed in time, or was released", shown(args.name.as_ref()))))
+    Err(lost(args))
 }
 
 /// Runs a command while the lock is held. It ends before another client can get the lock.
-fn run_command(clerk: &mut Clerk, lock: &mut Lock, words: &[OsString], settings: &Settings, signals: &Interrupts) -> Result<(), Failure> {
-    let group = match Group::start(words, lock.token().0) {
+fn run_command(clerk: &mut Clerk, lock: &mut Lock, args: &LockArgs, settings: &Settings, signals: &Interrupts) -> Result<(), Failure> {
+    let group = match Group::start(&args.command, lock.token().0) {
         Ok(group) => group,
         Err(error) => {
-            output::warn(settings.mode, &format!("cannot run {}: {error}", escape(words[0].as_bytes())));
+            output::warn(settings.mode, &format!("cannot run {}: {error}", escape(args.command[0].as_bytes())));
             return Err(Failure::Exited(if error.kind() == ErrorKind::NotFound { 127 } else { 126 })); // as a shell does
         }
     };
@@ -138,7 +150,7 @@ fn run_command(clerk: &mut Clerk, lock: &mut Lock, words: &[OsString], settings:
         let left = lock.left();
         let is_late = left <= term_left && !std::mem::replace(&mut is_lost, true);
         if is_late {
-            output::warn(settings.mode, "the lock could not be renewed in time: the command is ended");
+            output::warn(settings.mode, "the lock could not be renewed in time: stopping the command");
         }
         if left <= kill_left {
             group.send(Signal::SIGKILL);
@@ -151,7 +163,11 @@ fn run_command(clerk: &mut Clerk, lock: &mut Lock, words: &[OsString], settings:
     if is_lost || is_told {
         group.send(Signal::SIGKILL); // the remaining processes of the group
     }
-    if code == 0 { Ok(()) } else { Err(Failure::Exited(code)) }
+    match code {
+        0 if is_lost => Err(lost(args)), // it may not have finished its work
+        0 => Ok(()),
+        code => Err(Failure::Exited(code)),
+    }
 }
 
 fn taken(clerk: &mut Clerk, name: &[u8], args: &LockArgs) -> Failure {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clerk::Clerk;
 use nix::sys::signal::Signal;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, process};
+use tests::{Cluster, process, wait_until};
 
 /// Starts `kvcli lock`. Its first line of output comes when it has the lock.
 fn start(cluster: &Cluster, args: &[&str]) -> (Child, String) {
@@ -98,6 +98,31 @@ fn the_command_ends_before_a_lock_that_cannot_be_renewed() {
     cluster.pause(0);
     assert_eq!(code(holder), Some(7), "it has got SIGTERM");
     cluster.resume(0);
+}
+
+#[test]
+fn a_command_that_has_lost_its_lock_is_no_success() {
+    let cluster = Cluster::start(1);
+    let (holder, command) =
+        start(&cluster, &["l", "--ttl=4s", "--", "sh", "-c", "trap 'exit 0' USR1; echo $$; while :; do sleep 0.05; done"]);
+    process::signal(&holder, Signal::SIGSTOP);
+    cluster.kvcli(["lock", "l", "--", "sh", "-c", &format!("kill -USR1 {command}")]).expect_code(0);
+    let state = || std::fs::read_to_string(format!("/proc/{command}/stat")).expect("its parent is paused");
+    wait_until("the command has ended", WAIT_MAX, || state().contains(") Z "));
+    process::signal(&holder, Signal::SIGCONT);
+    assert_eq!(code(holder), Some(1));
+}
+
+#[test]
+fn a_wait_that_ends_without_an_answer_does_not_blame_the_holder() {
+    let mut cluster = Cluster::start(1);
+    let mut clerk = cluster.clerk();
+    clerk.lock("l", false, Duration::from_secs(60), WAIT_MAX).expect("it serves").expect("it is free");
+    let waiter = cluster.kvcli_command(&cluster.endpoints(), ["lock", "l", "--timeout=5s", "--ttl=3s", "--wait=8s", "--", "true"]);
+    let waiter = process::spawn(waiter).expect("it starts");
+    wait_until("it waits", WAIT_MAX, || clerk.locks("l").expect("it serves").len() >= 2);
+    cluster.kill(0);
+    assert_eq!(code(waiter), Some(3));
 }
 
 #[test]
