@@ -3,7 +3,7 @@
 
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use kvnode::limits::{UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
+use kvnode::limits::{DELETED_PER_TURN, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
 use kvnode::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{DiskId, Incarnation, Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
@@ -88,9 +88,13 @@ impl Alone {
 
     /// Each put has its own session.
     fn put(&mut self, number: u64, value: &[u8]) {
+        self.write(number, &Op::Put { key: format!("k{number}").as_bytes(), value });
+    }
+
+    fn write(&mut self, number: u64, op: &Op<'_>) {
         let call = CallId { session: SessionId(number.into()), birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
-        wire::encode_write(&call, &Op::Put { key: format!("k{number}").as_bytes(), value }, &mut command);
+        wire::encode_write(&call, op, &mut command);
         self.node.request(ClientId(1), number, Request::Write { command: &command }, self.now_us);
     }
 
@@ -165,6 +169,25 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     node.drive();
     assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), [(1008, full)]);
     assert!(node.node.status().data_bytes <= 4 << 20);
+}
+
+#[test]
+fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
+    let mut node = Alone::new(&FakeDisk::new());
+    let end = 1000 + 2 * DELETED_PER_TURN as u64 + 1;
+    (1000..end).for_each(|number| node.put(number, b""));
+    node.answered();
+    node.node.tick(1, node.now_us); // raises the level of the cluster
+    node.drive();
+    node.write(end, &Op::DeletePrefix { prefix: b"k" });
+    while !node.node.state().is_partial() {
+        assert!(node.node.has_work(), "it has deleted all at once: {:?}", node.replies.0);
+        node.node.drive(&mut node.replies).expect("a disk without faults");
+    }
+    node.ask(2, 1, Request::GetStale { key: b"k9999" }); // the last key
+    node.drive();
+    let read = node.replies.0.iter().find(|(number, _)| *number == 1);
+    assert!(matches!(read, Some((_, Reply::StaleValue { value: None, .. }))), "{read:?}");
 }
 
 #[test]
