@@ -91,7 +91,7 @@ fn held(
         Ok(true) => {}
         Err(_) if !left.is_zero() => output::warn(settings.mode, &format!("no node answers: the lock expires in {}", shown_time(left))),
         _ if result.is_ok() => return Err(lost(args)),
-        _ => {}
+        _ => output::warn(settings.mode, "the lock was lost while the command ran"),
     }
     result
 }

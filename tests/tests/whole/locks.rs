@@ -101,6 +101,15 @@ fn the_command_ends_before_a_lock_that_cannot_be_renewed() {
 }
 
 #[test]
+fn a_command_that_was_stopped_is_no_success_even_if_it_exits_with_0() {
+    let mut cluster = Cluster::start(1);
+    let (holder, _) = start(&cluster, &["l", "--ttl=12s", "--", "sh", "-c", "trap 'exit 0' TERM; echo; while :; do sleep 0.05; done"]);
+    cluster.pause(0);
+    assert_eq!(code(holder), Some(1));
+    cluster.resume(0);
+}
+
+#[test]
 fn a_command_that_has_lost_its_lock_is_no_success() {
     let cluster = Cluster::start(1);
     let (holder, command) =
