@@ -244,6 +244,7 @@ fn without_kvnode_the_demo_prints_the_searched_places() {
 fn the_demo_takes_other_ports_if_one_is_in_use() {
     let place = Place::new();
     // The demo runs the kvnode beside it. This one lets the first start of n3 fail, once the demo has talked to the others.
+    // It sleeps because nothing shows when that has happened. If a second is too short, the test still passes.
     let (kvcli, kvnode) = (place.state.path().join("kvcli"), place.state.path().join("kvnode"));
     std::fs::hard_link(KVCLI, &kvcli).unwrap();
     let script = r#"#!/bin/sh

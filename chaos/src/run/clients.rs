@@ -182,10 +182,7 @@ impl Client {
             // Calls are due at fixed times: a slow call delays the next ones, but does not lower the rate.
             let pace = Duration::from_secs(1) * u32::try_from(self.options.clients).unwrap_or(1) / rate.max(1);
             let due = self.due.unwrap_or_else(|| Instant::now() + pace.mul_f64(self.rng.f64()));
-            while !self.is_over() && Instant::now() < due {
-                // sleeps because a call is due at its time and not before; in pieces, to be stopped meanwhile
-                std::thread::sleep(due.saturating_duration_since(Instant::now()).min(Duration::from_millis(100)));
-            }
+            self.pause_until(due);
             self.due = Some((due + pace).max(Instant::now() - Duration::from_secs(1)));
         }
         !self.is_over()
@@ -273,7 +270,10 @@ impl Client {
     }
 
     fn pause(&self, ms: u64) {
-        let end = Instant::now() + Duration::from_millis(ms);
+        self.pause_until(Instant::now() + Duration::from_millis(ms));
+    }
+
+    fn pause_until(&self, end: Instant) {
         while !self.is_over() && Instant::now() < end {
             // sleeps because a client is idle between two calls; in pieces, to be stopped meanwhile
             std::thread::sleep(end.saturating_duration_since(Instant::now()).min(Duration::from_millis(100)));

@@ -39,7 +39,7 @@ struct Session {
     first_unanswered: u64,
     /// By sequence number. They are small and never contain values.
     replies: Vec<(u64, Written)>,
-    /// No reply has a higher number. Most calls do, and so need no search.
+    /// The highest number of a reply so far. A call with a higher one is new, and needs no search.
     seq_max: u64,
 }
 
