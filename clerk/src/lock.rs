@@ -60,6 +60,7 @@ impl Lock {
 }
 
 /// The time since the machine was started. It also passes while the machine is suspended.
+#[inline]
 pub(crate) fn since_boot() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).expect("every Linux has this clock")
 }

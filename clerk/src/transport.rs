@@ -385,6 +385,7 @@ impl std::fmt::Debug for Transport {
 }
 
 /// Microseconds, at most `u64::MAX`.
+#[inline]
 pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

@@ -104,11 +104,13 @@ impl Cached {
     }
 
     /// Whether the key has the prefix.
+    #[inline]
     pub(super) fn has(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix)
     }
 
     /// Reads a key.
+    #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Reading, ClerkError> {
         self.memory.set_used();
         if self.has(key.as_ref())
@@ -116,7 +118,12 @@ impl Cached {
         {
             return Ok(reading);
         }
-        match self.call(Call::Plain(Ask::Get { key: key.as_ref().to_vec() }))? {
+        self.get_from_cluster(key.as_ref())
+    }
+
+    #[cold]
+    fn get_from_cluster(&self, key: &[u8]) -> Result<Reading, ClerkError> {
+        match self.call(Call::Plain(Ask::Get { key: key.to_vec() }))? {
             Answer::Value { value, position } => Ok(Reading { value, position }),
             _ => unreachable!("the core answers what was asked"),
         }

@@ -56,8 +56,9 @@ struct Known {
 
 impl Content {
     /// The cached state of a key; `None`: ask the cluster.
+    #[inline]
     fn get(&self, key: &[u8]) -> Option<Reading> {
-        if self.writing.contains(key) {
+        if !self.writing.is_empty() && self.writing.contains(key) {
             return None;
         }
         let Some(known) = self.known.get(key) else { return self.is_whole.then_some(Reading { value: None, position: self.position }) };
@@ -174,6 +175,7 @@ impl Memory {
     }
 
     /// Reads the content. `now_us` is called after it was loaded: a claim that holds then held before, too.
+    #[inline]
     fn read<T>(&self, now_us: impl FnOnce() -> u64, read: impl FnOnce(&Content) -> Option<T>) -> Option<T> {
         let content = self.content.load();
         let content = content.as_ref()?;
@@ -185,6 +187,7 @@ impl Memory {
     }
 
     /// Records a read, which makes a claim worth its cost.
+    #[inline]
     pub(super) fn set_used(&self) {
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::Relaxed);
@@ -198,6 +201,7 @@ impl Memory {
     }
 
     /// The value of a key; `None`: ask the cluster.
+    #[inline]
     pub(super) fn get(&self, key: &[u8], now_us: impl FnOnce() -> u64) -> Option<Reading> {
         self.read(now_us, |content| content.get(key))
     }

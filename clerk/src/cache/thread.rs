@@ -51,6 +51,7 @@ pub(super) enum Call {
     Leave,
 }
 
+#[inline]
 pub(super) fn now_us() -> u64 {
     micros(since_boot())
 }
