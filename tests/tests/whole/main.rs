@@ -4,12 +4,14 @@ mod acknowledged; // no acknowledged write is lost or done twice, whichever node
 mod addresses; // addresses with a zone, that appear late, or that have all changed
 mod apply_trace; // `--apply-trace`
 mod attacks; // what an outsider can do, with and without TLS
+mod backpressure; // clients that send requests and do not read replies
 mod backups; // `kvcli backup`, and a new cluster from it
 mod bad_input; // invalid input is reported, and nothing is lost
 mod bench; // `kvcli bench`, also during a failover
 mod caches; // reads from the memory of clients
 mod command_line; // wrong command lines
 mod data_directory; // the lock and the identity of a data directory
+mod debian_package; // nodes as services of systemd
 mod disks; // a write is acknowledged only after it is on a majority of disks
 mod diverged; // a node with a different state stops
 mod doctor; // `kvcli doctor`
@@ -43,10 +45,8 @@ mod recorded; // data of earlier versions is read
 mod recover; // a surviving directory becomes a new cluster
 mod resumed; // a write of unknown outcome is settled, and takes effect at most once
 mod simulated_disks; // `kvnode dump` reads the disks of simulated nodes
-mod slow_readers; // clients that send requests and do not read replies
 mod snapshot_disk_full; // a disk with space for the log but not for a snapshot
 mod snapshots; // a short log, fast restarts, followers that catch up
-mod systemd; // nodes as services
 mod tls; // certificates
 mod transactions; // several keys at once
 mod upgrade; // clusters of two versions
