@@ -68,7 +68,7 @@ impl Node {
         let start = Instant::now();
         while !std::fs::read_to_string(&self.process.log_file).unwrap().contains(part) {
             assert!(start.elapsed() < TIMEOUT, "{part:?} was not logged");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(5)); // sleeps because a file does not signal new lines
         }
     }
 
@@ -339,11 +339,11 @@ fn a_peer_is_accepted_only_by_its_own_cluster() {
 #[test]
 fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_by(&dir, with_descriptors(32));
+    let node = Node::start_by(&dir, with_descriptors(48));
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
     let crowd: Vec<TcpStream> = (0..64).map(|_| TcpStream::connect(&node.address).unwrap()).collect();
-    node.wait_for_line("this node has 16 clients already");
+    node.wait_for_line("this node has 24 clients already");
     assert_eq!(first.get(b"k").as_deref(), Some(&b"v"[..]));
     drop(crowd);
     let mut later = Client::connect_with_retries(&node);
