@@ -28,7 +28,7 @@ fn segment(name: SegmentName, batches: &[Batch]) -> Vec<u8> {
         batch::encode(&mut batch, &seed, fields, entries.iter().map(Vec::as_slice));
         segment.extend_from_slice(&batch);
     }
-    segment.resize(1 << 16, 0);
+    segment.extend_from_slice(&vec![0; (1 << 16) - segment.len()]); // unoptimised, `resize` writes byte by byte
     segment
 }
 
