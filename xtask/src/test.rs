@@ -73,8 +73,8 @@ const THREADS: usize = 6;
 const SIMULATE: [&str; 6] = ["labs", "regressions", "seeds", "sim", "trace", "world"];
 const START_CLUSTERS: [&str; 2] = ["real", "whole"];
 
-/// Long runs of real processes under random faults that the simulation injects, too. Only `--full` runs these.
-const LONG_RUNS: [&str; 8] = [
+/// Long runs of real processes whose subject the simulation or a unit test covers, too. Only `--full` runs these.
+const LONG_RUNS: [&str; 12] = [
     "run::no_write_is_lost_while_one_machine_after_the_other_is_replaced",
     "run::no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred",
     "run::nodes_find_each_other_after_any_number_of_them_has_moved",
@@ -83,6 +83,10 @@ const LONG_RUNS: [&str; 8] = [
     "random_kills::five_nodes_under_kills_and_pauses_lose_and_duplicate_nothing",
     "paused::a_leader_paused_for_5_s_under_load_answers_nothing_stale",
     "many_keys::a_counter_updated_by_16_processes_is_exact_although_the_leader_is_killed",
+    "many_keys::every_dump_shows_one_point_in_time_during_concurrent_writes",
+    "many_clients::after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused",
+    "members::a_cluster_moves_to_other_machines_while_clients_write",
+    "upgrade::a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises",
 ];
 
 /// `skipped`: tests on real processes that are left out.
@@ -165,7 +169,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         skipped.extend(labs::also_simulated()?.into_iter().chain(LONG_RUNS.map(String::from)));
     }
     let tiers = tiers(&skipped)?;
-    let mut outcomes = vec![run.build()];
+    let mut outcomes = vec![run.build(skipped.is_empty())];
     if outcomes[0].failed == 0 {
         let ([units, simulation, real], filter) = (&tiers, options.filter.as_deref());
         // Real processes often wait. The simulation only computes, so it takes the time that they leave.
@@ -180,7 +184,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     outcomes.push(run.nothing_left(&before, &outcomes));
     if !skipped.is_empty() {
-        println!("\n--full adds five times the seeds, and {} tests on real processes of what was simulated here", skipped.len());
+        println!("\n--full adds five times the seeds, and {} tests on real processes of what cheaper ones have tested here", skipped.len());
     }
     report(options, &outcomes)
 }
@@ -225,14 +229,14 @@ impl Run {
     }
 
     /// Builds everything first, so that the times of the tiers contain no builds, and the third finds the programs that it starts.
-    fn build(&self) -> Outcome {
+    fn build(&self, with_long_runs: bool) -> Outcome {
         let start = Instant::now();
         let mut outcome = Outcome { name: "build".into(), ..Outcome::default() };
-        // The program of a next version, for tests of upgrades. It runs for seconds, so it is not optimised.
+        // The program of a next version, for the long runs that test upgrades. It runs for seconds, so it is not optimised.
         let [kvnode, wire] = ["kvnode", "wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
         // With any test among its targets, cargo gives the dependencies the features with which they are compiled already.
         let next = ["build", "--workspace", "--bin=kvnode-next", "--test=explore", "--features", "kvnode/next-level", &kvnode, &wire];
-        for args in [&BUILD[..], &next] {
+        for args in std::iter::once(&BUILD[..]).chain(with_long_runs.then_some(&next[..])) {
             if let Err(error) = shell::run(crate::cargo_for_tests().args(args)) {
                 outcome.fail(&format!("{error:#}"));
             }
