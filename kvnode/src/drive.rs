@@ -157,8 +157,10 @@ impl<D: Disk> Node<D> {
 
     /// Raft knows at which index these reads can be answered, or that it cannot find out.
     fn confirm_reads(&mut self, reads: Vec<(ReadId, Index)>, reads_failed: Vec<ReadId>) {
-        let not_leader = self.not_leader();
-        self.requests.confirmed(reads, reads_failed, &not_leader);
+        if !reads.is_empty() || !reads_failed.is_empty() {
+            let not_leader = self.not_leader();
+            self.requests.confirmed(reads, reads_failed, &not_leader);
+        }
     }
 
     /// All entries that can be applied now are applied: tells raft, and answers reads.

@@ -17,6 +17,9 @@ use crate::exit::Failure;
 impl Server {
     /// Reads requests until the batch is as large as the last one, for half the time of the last sync at most.
     pub(super) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
+        if !self.node.replica.is_batch_short() {
+            return Ok(());
+        }
         let until = Instant::now() + Duration::from_micros(self.node.store().last_sync_us() / 2).min(GATHER_MAX);
         while self.node.replica.is_batch_short()
             && self.request_bytes < TURN_REQUEST_BYTES_MAX

@@ -16,10 +16,15 @@ use crate::address::Address;
 /// A peer that has never answered is reported after this time, or after twice the election timeout if that is longer.
 const FIRST_GREETING_MIN: Duration = Duration::from_secs(2);
 
+/// A busy node has several turns per millisecond. No timer of a link is that precise. It is less than the shortest tick.
+const POLL_INTERVAL_MIN: Duration = Duration::from_micros(900);
+
 pub(crate) struct Links {
     timeouts: LinkTimeouts,
     peers: BTreeMap<NodeId, Peer>,
     random: fastrand::Rng,
+    /// `None`: a link may want to dial at once.
+    polled: Option<Instant>,
 }
 
 struct Peer {
@@ -67,7 +72,7 @@ pub(crate) enum Destination {
 
 impl Links {
     pub(crate) fn new(timeouts: LinkTimeouts, seed: u64) -> Links {
-        Links { timeouts, peers: BTreeMap::new(), random: fastrand::Rng::with_seed(seed) }
+        Links { timeouts, peers: BTreeMap::new(), random: fastrand::Rng::with_seed(seed), polled: None }
     }
 
     /// Interval of pings.
@@ -106,6 +111,7 @@ impl Links {
                         logged_error: None,
                     };
                     self.peers.insert(id, peer);
+                    self.polled = None;
                 }
             }
         }
@@ -113,6 +119,10 @@ impl Links {
     }
 
     pub(crate) fn poll(&mut self, now: Instant, due: &mut Vec<ConnectionAction>) {
+        if self.polled.is_some_and(|polled| now - polled < POLL_INTERVAL_MIN) {
+            return;
+        }
+        self.polled = Some(now);
         for (&id, peer) in &mut self.peers {
             for (slot, purpose) in peer.slots.iter_mut().zip(Purpose::ALL) {
                 while let Some(action) = peer.links[purpose].poll(now, self.random.f64()) {
@@ -206,6 +216,7 @@ impl Links {
         reason: &CloseReason,
         now: Instant,
     ) -> Option<PeerEvent> {
+        self.polled = None;
         let (jitter, first_greeting_max) = (self.random.f64(), self.first_greeting_max());
         let peer = self.peers.get_mut(&peer)?;
         let (slot, link) = (&mut peer.slots[purpose.number()], &mut peer.links[purpose]);
@@ -255,6 +266,7 @@ impl Links {
         let Some(peer) = self.peers.get_mut(&peer) else { return };
         peer.is_plain = !has_tls;
         peer.links.peer_dialled(now);
+        self.polled = None;
     }
 
     /// Whether to dial this peer without TLS.
@@ -348,5 +360,20 @@ mod tests {
             assert_eq!(closed(&mut links, at(ms)), [], "after {ms} ms");
         }
         assert_eq!(closed(&mut links, at(4000 + 3000)), Purpose::ALL);
+    }
+
+    #[test]
+    fn a_link_that_its_peer_has_closed_dials_again_without_a_delay() {
+        let (peer, now, key) = (NodeId(2), Instant::now(), KeyData::from_ffi(1).into());
+        let mut links = Links::new(PACE, 1);
+        links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], now);
+        links.poll(now, &mut Vec::new());
+        links.dialled(peer, Purpose::Control, key);
+        links.connected(peer, Purpose::Control, now);
+        links.greeted(peer, Purpose::Control, Incarnation(1), now);
+        links.ended(peer, Purpose::Control, Some(key), &CloseReason::Link(Disconnect::ByPeer), now);
+        let mut due = Vec::new();
+        links.poll(now, &mut due);
+        assert!(matches!(due[..], [ConnectionAction::Dial { purpose: Purpose::Control, .. }]), "{due:?}");
     }
 }

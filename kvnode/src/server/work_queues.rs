@@ -31,11 +31,12 @@ impl WorkQueues {
     }
 }
 
-/// Calls `piece` until it returns false or the time is over, at least once. Returns whether there may be more.
+/// Calls `piece` until it returns false or `time` has passed. The first call is not timed. Returns whether there may be more.
 pub(crate) fn work_for(time: Duration, mut piece: impl FnMut() -> bool) -> bool {
-    let start = Instant::now();
+    let mut start = None; // most queues are empty, and need no clock
     while piece() {
-        if start.elapsed() >= time {
+        let now = Instant::now();
+        if now - *start.get_or_insert(now) >= time {
             return true;
         }
     }
