@@ -184,7 +184,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     outcomes.push(run.nothing_left(&before, &outcomes));
     if !skipped.is_empty() {
-        println!("\n--full adds five times the seeds, and {} tests on real processes of what cheaper ones have tested here", skipped.len());
+        println!("\n--full adds five times the seeds, and {} long tests on real processes", skipped.len());
     }
     report(options, &outcomes)
 }

@@ -182,7 +182,7 @@ fn a_client_with_too_slow_a_clock_reads_old_values_from_memory() {
         plan.workload.fault_every_us = Some(200_000); // clients are cut off, and their claims end
         sim::run(&plan).err().map(|failure| failure.to_string())
     };
-    let failure = (15..200).find_map(is_old).expect("it is noticed");
+    let failure = (15..200).find_map(is_old).expect("it is noticed"); // 15 was the first seed that showed it
     assert!(failure.contains("a cache is never out of date"), "{failure}");
 }
 

@@ -1,4 +1,5 @@
 //! Tests of the whole system: real processes, real disks, real signals. One program, so that it is linked once; one module per promise.
+//! Tests begin in the order of their names. `backpressure` and `debian_package` wait longest, so they must not come last.
 
 mod acknowledged; // no acknowledged write is lost or done twice, whichever node is killed
 mod addresses; // addresses with a zone, that appear late, or that have all changed
