@@ -376,4 +376,22 @@ mod tests {
         links.poll(now, &mut due);
         assert!(matches!(due[..], [ConnectionAction::Dial { purpose: Purpose::Control, .. }]), "{due:?}");
     }
+
+    #[test]
+    fn a_new_member_and_a_peer_that_has_dialled_are_dialled_without_a_delay() {
+        let (peer, now) = (NodeId(2), Instant::now());
+        let dials = |links: &mut Links| {
+            let mut due = Vec::new();
+            links.poll(now, &mut due);
+            due.iter().filter(|action| matches!(action, ConnectionAction::Dial { .. })).count()
+        };
+        let mut links = Links::new(PACE, 1);
+        assert_eq!(dials(&mut links), 0);
+        links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], now);
+        assert_eq!(dials(&mut links), Purpose::ALL.len());
+        links.ended(peer, Purpose::Control, None, &CloseReason::Link(Disconnect::ConnectionRefused), now);
+        assert_eq!(dials(&mut links), 0, "it pauses after a refusal");
+        links.dial_now(peer, false, now);
+        assert_eq!(dials(&mut links), 1);
+    }
 }
