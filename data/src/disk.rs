@@ -1,53 +1,28 @@
 //! The file operations that this crate needs; few enough to simulate with all their faults. Paths are relative to the data directory and use `/`. The
 //! empty path is the directory itself.
 
+use std::fmt::Debug;
 use std::io;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncStatus {
     /// The data is on disk.
     Done,
-    /// Not finished: call `sync_finished`.
+    /// Not finished: call [`Disk::sync_finished`].
     Pending,
 }
 
 /// A data directory. After a failed write or sync its content is uncertain, and the store makes no further calls.
-pub trait Disk {
-    type File;
-
+pub trait Disk: Debug {
     /// Names in a directory, in any order. `NotFound` if the directory does not exist.
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>>;
     /// Creates a directory, unless it exists.
     fn make_dir(&mut self, dir: &str) -> io::Result<()>;
     /// Creates a file, which must not exist. It is durable once its directory is synced.
-    fn create(&mut self, path: &str) -> io::Result<Self::File>;
+    fn create(&mut self, path: &str) -> io::Result<Box<dyn File>>;
     /// Opens an existing file.
-    fn open(&mut self, path: &str) -> io::Result<Self::File>;
-    /// Reads until `buf` is full or the file ends. Returns the number of bytes.
-    fn read_at(&mut self, file: &Self::File, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
-    fn file_len(&mut self, file: &Self::File) -> io::Result<u64>;
-    /// Writes all of `bytes`. Extends the file if necessary.
-    fn write_at(&mut self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Writes all parts, one after the other.
-    fn write_parts_at(&mut self, file: &Self::File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        self.write_at(file, offset, &parts.concat())
-    }
-    /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it reads as zeros, but they need not have been written.
-    fn allocate(&mut self, file: &Self::File, from: u64, to: u64) -> io::Result<()> {
-        write_zeros(self, file, from, to)
-    }
-    /// Shortens a file to `len` bytes.
-    fn set_len(&mut self, file: &Self::File, len: u64) -> io::Result<()>;
-    /// Starts to write these bytes to the disk without waiting, so that a later sync is shorter. It guarantees nothing; the sync reports any error.
-    fn write_behind(&mut self, _file: &Self::File, _offset: u64, _len: u64) {}
-    /// Returns once all writes to the file are on disk.
-    fn sync(&mut self, file: &Self::File) -> io::Result<()>;
-    /// Starts a sync. At most one may be running.
-    fn start_sync(&mut self, file: &Self::File) -> io::Result<SyncStatus> {
-        self.sync(file)?;
-        Ok(SyncStatus::Done)
-    }
-    /// Whether the sync started by `start_sync` has finished.
+    fn open(&mut self, path: &str) -> io::Result<Box<dyn File>>;
+    /// Whether the sync started by [`File::start_sync`] has finished.
     fn sync_finished(&mut self) -> io::Result<bool> {
         Ok(true)
     }
@@ -65,13 +40,42 @@ pub trait Disk {
     }
 }
 
+/// An open file of a [`Disk`].
+pub trait File: Debug {
+    /// Reads until `buf` is full or the file ends. Returns the number of bytes.
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
+    /// Length in bytes.
+    fn size(&self) -> io::Result<u64>;
+    /// Writes all of `bytes`. Extends the file if necessary.
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Writes all parts, one after the other.
+    fn write_parts_at(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.write_at(offset, &parts.concat())
+    }
+    /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it reads as zeros, but they need not have been written.
+    fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        write_zeros(self, from, to)
+    }
+    /// Shortens the file to `len` bytes.
+    fn set_len(&self, len: u64) -> io::Result<()>;
+    /// Starts to write these bytes to the disk without waiting, so that a later sync is shorter. It guarantees nothing; the sync reports any error.
+    fn write_behind(&self, _offset: u64, _len: u64) {}
+    /// Returns once all writes to the file are on disk.
+    fn sync(&self) -> io::Result<()>;
+    /// Starts a sync. At most one may be running on a disk.
+    fn start_sync(&self) -> io::Result<SyncStatus> {
+        self.sync()?;
+        Ok(SyncStatus::Done)
+    }
+}
+
 /// The parent directory of `path`.
 pub(crate) fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
 /// Whether there is such a file.
-pub(crate) fn exists<D: Disk>(disk: &mut D, path: &str) -> io::Result<bool> {
+pub(crate) fn exists(disk: &mut dyn Disk, path: &str) -> io::Result<bool> {
     match disk.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         file => file.map(|_| true),
@@ -79,20 +83,20 @@ pub(crate) fn exists<D: Disk>(disk: &mut D, path: &str) -> io::Result<bool> {
 }
 
 /// Reads a whole file of at most `len_max` bytes. Of a longer one it reads `len_max + 1`, so that the caller can tell.
-pub(crate) fn read_all<D: Disk>(disk: &mut D, file: &D::File, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
-    let len = usize::try_from(disk.file_len(file)?.min(len_max)).map_err(io::Error::other)?;
+pub(crate) fn read_all(file: &dyn File, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
+    let len = usize::try_from(file.size()?.min(len_max)).map_err(io::Error::other)?;
     // The old content is overwritten, so only the extension must be cleared. One more byte finds the end of the file.
     bytes.resize(len + 1, 0);
-    let read = disk.read_at(file, 0, bytes)?;
+    let read = file.read_at(0, bytes)?;
     bytes.truncate(read);
     Ok(())
 }
 
 /// Whether a file contains only zeros from `from` on. Stops at the first other byte.
-pub(crate) fn is_zero_from<D: Disk>(disk: &mut D, file: &D::File, from: u64) -> io::Result<bool> {
+pub(crate) fn is_zero_from(file: &dyn File, from: u64) -> io::Result<bool> {
     let (mut at, mut piece) = (from, vec![0; ZERO_PIECE_LEN]);
     loop {
-        let read = disk.read_at(file, at, &mut piece)?;
+        let read = file.read_at(at, &mut piece)?;
         if nonzero_len(&piece[..read]) > 0 {
             return Ok(false);
         }
@@ -121,11 +125,11 @@ pub(crate) fn nonzero_len(bytes: &[u8]) -> usize {
 }
 
 /// Writes zeros from `from` to `to`.
-pub(crate) fn write_zeros<D: Disk + ?Sized>(disk: &mut D, file: &D::File, from: u64, to: u64) -> io::Result<()> {
+pub(crate) fn write_zeros(file: &(impl File + ?Sized), from: u64, to: u64) -> io::Result<()> {
     let mut at = from;
     while at < to {
         let piece = usize::try_from(to - at).map_or(ZEROS.len(), |left| left.min(ZEROS.len()));
-        disk.write_at(file, at, &ZEROS[..piece])?;
+        file.write_at(at, &ZEROS[..piece])?;
         at += piece as u64;
     }
     Ok(())
@@ -142,12 +146,12 @@ mod tests {
         for at in [64, 575, 576, 577, 2_111, 2_112, 130_000, LEN - 1] {
             let mut disk = FakeDisk::new();
             let file = disk.create("file").unwrap();
-            write_zeros(&mut disk, &file, 0, LEN).unwrap();
-            disk.write_at(&file, 0, &[1; 64]).unwrap();
-            assert!(is_zero_from(&mut disk, &file, 64).unwrap());
-            disk.write_at(&file, at, &[1]).unwrap();
-            assert!(!is_zero_from(&mut disk, &file, 64).unwrap(), "the byte at {at}");
-            assert!(is_zero_from(&mut disk, &file, at + 1).unwrap(), "behind the byte at {at}");
+            write_zeros(&*file, 0, LEN).unwrap();
+            file.write_at(0, &[1; 64]).unwrap();
+            assert!(is_zero_from(&*file, 64).unwrap());
+            file.write_at(at, &[1]).unwrap();
+            assert!(!is_zero_from(&*file, 64).unwrap(), "the byte at {at}");
+            assert!(is_zero_from(&*file, at + 1).unwrap(), "behind the byte at {at}");
         }
     }
 
@@ -156,9 +160,9 @@ mod tests {
         let mut disk = FakeDisk::new();
         let file = disk.create("file").unwrap();
         let mut bytes = vec![7; 9_000];
-        disk.write_at(&file, 0, b"12345").unwrap();
+        file.write_at(0, b"12345").unwrap();
         for (len_max, read) in [(9, "12345"), (5, "12345"), (4, "12345"), (2, "123")] {
-            read_all(&mut disk, &file, len_max, &mut bytes).unwrap();
+            read_all(&*file, len_max, &mut bytes).unwrap();
             assert_eq!(bytes, read.as_bytes(), "of at most {len_max}");
         }
     }

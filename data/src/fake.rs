@@ -14,7 +14,7 @@ use std::rc::Rc;
 use fastrand::Rng;
 
 use self::crash_outcome::CrashOutcome;
-use crate::disk::{Disk, SyncStatus, parent};
+use crate::disk::{Disk, File, SyncStatus, parent};
 
 const SECTOR_LEN: usize = 512;
 
@@ -26,8 +26,14 @@ type Sector = Option<Rc<[u8; SECTOR_LEN]>>;
 pub struct FakeDisk(Rc<RefCell<State>>);
 
 /// An open file. A crash closes it.
+#[derive(Debug)]
+struct FakeFile {
+    disk: FakeDisk,
+    id: FileId,
+}
+
 #[derive(Clone, Copy, Debug)]
-pub struct FakeFile {
+struct FileId {
     inode: usize,
     incarnation: u64,
 }
@@ -75,7 +81,7 @@ struct State {
     hold_syncs: bool,
     /// Written, and lost in crashes.
     lost_sectors: u64,
-    held: Option<FakeFile>,
+    held: Option<FileId>,
     finished: Option<Outcome>,
 }
 
@@ -343,7 +349,7 @@ impl State {
         self.forget_nameless();
     }
 
-    fn inode(&mut self, file: &FakeFile) -> io::Result<&mut Inode> {
+    fn inode(&mut self, file: &FileId) -> io::Result<&mut Inode> {
         if file.incarnation != self.incarnation {
             return Err(io::Error::other("fake disk: a file that was opened before the crash"));
         }
@@ -401,7 +407,7 @@ impl State {
         if self.fail_sync == Some(self.syncs - 1) { Err(io::Error::other(FakeError::Sync)) } else { Ok(()) }
     }
 
-    fn sync(&mut self, file: &FakeFile) -> io::Result<()> {
+    fn sync(&mut self, file: &FileId) -> io::Result<()> {
         self.step()?;
         let counted = self.count_sync();
         let inode = self.inode(file)?;
@@ -540,8 +546,6 @@ impl Inode {
 }
 
 impl Disk for FakeDisk {
-    type File = FakeFile;
-
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
         let state = self.state();
         state.check_running()?;
@@ -561,7 +565,7 @@ impl Disk for FakeDisk {
         Ok(())
     }
 
-    fn create(&mut self, path: &str) -> io::Result<FakeFile> {
+    fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
         let mut state = self.state();
         state.step()?;
         if state.names.contains_key(path) {
@@ -570,69 +574,18 @@ impl Disk for FakeDisk {
         state.inodes.push(Inode::default());
         let inode = state.inodes.len() - 1;
         state.change_names(NameChange { dir: parent(path).to_owned(), removed: None, added: Some((path.to_owned(), Node::File(inode))) });
-        Ok(FakeFile { inode, incarnation: state.incarnation })
+        Ok(Box::new(FakeFile { disk: self.clone(), id: FileId { inode, incarnation: state.incarnation } }))
     }
 
-    fn open(&mut self, path: &str) -> io::Result<FakeFile> {
+    fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
         let state = self.state();
         state.check_running()?;
         match state.names.get(path) {
-            Some(Node::File(inode)) => Ok(FakeFile { inode: *inode, incarnation: state.incarnation }),
+            Some(Node::File(inode)) => {
+                Ok(Box::new(FakeFile { disk: self.clone(), id: FileId { inode: *inode, incarnation: state.incarnation } }))
+            }
             _ => Err(io::ErrorKind::NotFound.into()),
         }
-    }
-
-    fn read_at(&mut self, file: &FakeFile, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        Ok(self.state().inode(file)?.read(offset, buf))
-    }
-
-    fn file_len(&mut self, file: &FakeFile) -> io::Result<u64> {
-        Ok(self.state().inode(file)?.len)
-    }
-
-    fn write_at(&mut self, file: &FakeFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut state = self.state();
-        state.step()?;
-        state.writes += 1;
-        let fails = state.fail_write == Some(state.writes - 1);
-        let used = state.used();
-        let space = state.space;
-        let incarnation = state.incarnation;
-        if file.incarnation != incarnation {
-            return Err(io::Error::other("fake disk: a file that was opened before the crash"));
-        }
-        let inode = &mut state.inodes[file.inode];
-        let growth = (offset + bytes.len() as u64).saturating_sub(inode.len);
-        if growth > 0 && space.is_some_and(|space| space < used + growth) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        if fails {
-            inode.write(offset, &bytes[..bytes.len() / 2]);
-            return Err(io::Error::other(FakeError::Write));
-        }
-        inode.write(offset, bytes);
-        Ok(())
-    }
-
-    fn set_len(&mut self, file: &FakeFile, len: u64) -> io::Result<()> {
-        let mut state = self.state();
-        state.step()?;
-        state.inode(file)?.cut(len);
-        Ok(())
-    }
-
-    fn sync(&mut self, file: &FakeFile) -> io::Result<()> {
-        self.state().sync(file)
-    }
-
-    fn start_sync(&mut self, file: &FakeFile) -> io::Result<SyncStatus> {
-        let mut state = self.state();
-        if !state.hold_syncs {
-            return state.sync(file).map(|()| SyncStatus::Done);
-        }
-        assert!(state.held.is_none(), "a sync while another is under way");
-        state.held = Some(*file);
-        Ok(SyncStatus::Pending)
     }
 
     fn sync_finished(&mut self) -> io::Result<bool> {
@@ -684,5 +637,60 @@ impl Disk for FakeDisk {
 
     fn last_sync_us(&self) -> u64 {
         self.0.borrow().sync_us
+    }
+}
+
+impl File for FakeFile {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        Ok(self.disk.state().inode(&self.id)?.read(offset, buf))
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.disk.state().inode(&self.id)?.len)
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut state = self.disk.state();
+        state.step()?;
+        state.writes += 1;
+        let fails = state.fail_write == Some(state.writes - 1);
+        let used = state.used();
+        let space = state.space;
+        let incarnation = state.incarnation;
+        if self.id.incarnation != incarnation {
+            return Err(io::Error::other("fake disk: a file that was opened before the crash"));
+        }
+        let inode = &mut state.inodes[self.id.inode];
+        let growth = (offset + bytes.len() as u64).saturating_sub(inode.len);
+        if growth > 0 && space.is_some_and(|space| space < used + growth) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        if fails {
+            inode.write(offset, &bytes[..bytes.len() / 2]);
+            return Err(io::Error::other(FakeError::Write));
+        }
+        inode.write(offset, bytes);
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let mut state = self.disk.state();
+        state.step()?;
+        state.inode(&self.id)?.cut(len);
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.disk.state().sync(&self.id)
+    }
+
+    fn start_sync(&self) -> io::Result<SyncStatus> {
+        let mut state = self.disk.state();
+        if !state.hold_syncs {
+            return state.sync(&self.id).map(|()| SyncStatus::Done);
+        }
+        assert!(state.held.is_none(), "a sync while another is under way");
+        state.held = Some(self.id);
+        Ok(SyncStatus::Pending)
     }
 }

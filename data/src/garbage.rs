@@ -3,24 +3,24 @@
 
 use std::io;
 
-use crate::disk::{Disk, parent};
+use crate::disk::{Disk, File, parent};
 use crate::limits::TRIM_SLICE_LEN;
 
 /// Suffix of unfinished and unneeded files.
 pub(crate) const TEMPORARY: &str = ".tmp";
 
 #[derive(Debug)]
-pub(crate) struct Garbage<F> {
+pub(crate) struct Garbage {
     path: String,
-    file: F,
+    file: Box<dyn File>,
     len: u64,
 }
 
-impl<F> Garbage<F> {
+impl Garbage {
     /// Removes a file durably from its name. Returns `None` if it was small and is gone.
-    pub(crate) fn discard<D: Disk<File = F>>(disk: &mut D, path: &str) -> io::Result<Option<Garbage<F>>> {
+    pub(crate) fn discard(disk: &mut dyn Disk, path: &str) -> io::Result<Option<Garbage>> {
         let file = disk.open(path)?;
-        let len = disk.file_len(&file)?;
+        let len = file.size()?;
         if len <= TRIM_SLICE_LEN {
             disk.remove(path)?;
             disk.sync_dir(parent(path))?;
@@ -33,14 +33,14 @@ impl<F> Garbage<F> {
     }
 
     /// Frees the next slice. Returns `None` after the last.
-    pub(crate) fn shorten<D: Disk<File = F>>(mut self, disk: &mut D) -> io::Result<Option<Garbage<F>>> {
+    pub(crate) fn shorten(mut self, disk: &mut dyn Disk) -> io::Result<Option<Garbage>> {
         if self.len <= TRIM_SLICE_LEN {
             // This needs no sync: the next start deletes the file if the name comes back.
             disk.remove(&self.path)?;
             return Ok(None);
         }
         self.len -= TRIM_SLICE_LEN;
-        disk.set_len(&self.file, self.len)?;
+        self.file.set_len(self.len)?;
         Ok(Some(self))
     }
 

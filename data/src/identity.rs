@@ -67,7 +67,7 @@ pub fn cluster_id(token: &str, members: &[(&str, &str)]) -> ClusterId {
 }
 
 /// `None`: the directory was never initialised, or an `init` did not finish.
-pub fn read_identity<D: Disk>(disk: &mut D) -> Result<Option<Identity>, IdentityError> {
+pub fn read_identity(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityError> {
     if exists(disk, NEW_IDENTITY)? {
         return Err(IdentityError::Unfinished);
     }
@@ -77,17 +77,17 @@ pub fn read_identity<D: Disk>(disk: &mut D) -> Result<Option<Identity>, Identity
         Err(error) => return Err(error.into()),
     };
     let mut bytes = Vec::new();
-    read_all(disk, &file, IDENTITY_LEN_MAX as u64, &mut bytes)?;
+    read_all(&*file, IDENTITY_LEN_MAX as u64, &mut bytes)?;
     Identity::decode(&bytes).map(Some)
 }
 
 /// Replaces the identity of a directory, atomically. Its log must be one that the new member could have.
-pub fn replace_identity<D: Disk>(disk: &mut D, identity: &Identity) -> Result<(), InitError> {
+pub fn replace_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
     write_identity(disk, identity)
 }
 
 /// Writes the identity atomically.
-pub(crate) fn write_identity<D: Disk>(disk: &mut D, identity: &Identity) -> Result<(), InitError> {
+pub(crate) fn write_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
     let io = |file: &str| {
         let file = file.to_owned();
         move |source| InitError::Io { file, source }
@@ -97,8 +97,8 @@ pub(crate) fn write_identity<D: Disk>(disk: &mut D, identity: &Identity) -> Resu
         _ => {}
     }
     let file = disk.create(IDENTITY_TMP).map_err(io(IDENTITY_TMP))?;
-    disk.write_at(&file, 0, &identity.encode()).map_err(io(IDENTITY_TMP))?;
-    disk.sync(&file).map_err(io(IDENTITY_TMP))?;
+    file.write_at(0, &identity.encode()).map_err(io(IDENTITY_TMP))?;
+    file.sync().map_err(io(IDENTITY_TMP))?;
     disk.rename(IDENTITY_TMP, IDENTITY).map_err(io(IDENTITY))?;
     disk.sync_dir("").map_err(io("."))
 }

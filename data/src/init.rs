@@ -16,18 +16,18 @@ use crate::starts;
 
 /// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns. A crash before that leaves no identity, and the next
 /// `init` removes the rest.
-pub fn init<D: Disk>(disk: &mut D, identity: &Identity, first_entry: &[u8]) -> Result<(), InitError> {
+pub fn init(disk: &mut dyn Disk, identity: &Identity, first_entry: &[u8]) -> Result<(), InitError> {
     let term = EntryHeader::decode(first_entry).expect("the caller encodes it").term;
     create(disk, identity, &first_batch(term, Index(1)), Some(first_entry))
 }
 
 /// Like `init`, with an empty log, for a new member: it receives even the first entry from others.
-pub fn init_empty<D: Disk>(disk: &mut D, identity: &Identity) -> Result<(), InitError> {
+pub fn init_empty(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
     create(disk, identity, &first_batch(Term(0), Index(0)), None)
 }
 
 /// Like `init`, with an empty log after a snapshot, which is there already.
-pub(crate) fn init_after<D: Disk>(disk: &mut D, identity: &Identity, hard_state: HardState, last: EntryId) -> Result<(), InitError> {
+pub(crate) fn init_after(disk: &mut dyn Disk, identity: &Identity, hard_state: HardState, last: EntryId) -> Result<(), InitError> {
     create(disk, identity, &BatchFields::base(last, hard_state), None)
 }
 
@@ -41,7 +41,7 @@ fn first_batch(term: Term, commit_index: Index) -> BatchFields {
     }
 }
 
-fn create<D: Disk>(disk: &mut D, identity: &Identity, fields: &BatchFields, first_entry: Option<&[u8]>) -> Result<(), InitError> {
+fn create(disk: &mut dyn Disk, identity: &Identity, fields: &BatchFields, first_entry: Option<&[u8]>) -> Result<(), InitError> {
     match disk.open(IDENTITY) {
         Ok(_) => return Err(InitError::AlreadyInitialised),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -60,11 +60,11 @@ fn create<D: Disk>(disk: &mut D, identity: &Identity, fields: &BatchFields, firs
     // The order of these does not matter: without the identity nothing counts.
     let path = first.path();
     let file = disk.create(&path).map_err(io_error(&path))?;
-    write_zeros(disk, &file, 0, FIRST_SEGMENT_LEN).map_err(io_error(&path))?;
+    write_zeros(&*file, 0, FIRST_SEGMENT_LEN).map_err(io_error(&path))?;
     let header = SegmentHeader { cluster_id, name: first, size: FIRST_SEGMENT_LEN }.encode();
-    disk.write_at(&file, 0, &header).map_err(io_error(&path))?;
-    disk.write_at(&file, SEGMENT_HEADER_LEN as u64, &batch).map_err(io_error(&path))?;
-    disk.sync(&file).map_err(io_error(&path))?;
+    file.write_at(0, &header).map_err(io_error(&path))?;
+    file.write_at(SEGMENT_HEADER_LEN as u64, &batch).map_err(io_error(&path))?;
+    file.sync().map_err(io_error(&path))?;
     let spare = first.next().path();
     disk.create(&spare).map_err(io_error(&spare))?;
     starts::create(disk).map_err(io_error(starts::STARTS))?;
@@ -74,7 +74,7 @@ fn create<D: Disk>(disk: &mut D, identity: &Identity, fields: &BatchFields, firs
 }
 
 /// Removes what an interrupted `init` may have left, but no log that a node has written to.
-pub(crate) fn remove_leftovers<D: Disk>(disk: &mut D) -> Result<(), InitError> {
+pub(crate) fn remove_leftovers(disk: &mut dyn Disk) -> Result<(), InitError> {
     let names: Vec<SegmentName> =
         disk.list(LOG_DIR).map_err(io_error(LOG_DIR))?.iter().filter_map(|name| SegmentName::parse(name)).collect();
     for name in &names {
@@ -82,7 +82,7 @@ pub(crate) fn remove_leftovers<D: Disk>(disk: &mut D) -> Result<(), InitError> {
         let file = disk.open(&path).map_err(io_error(&path))?;
         let mut bytes = Vec::new();
         let len_max = if *name == SegmentName::FIRST { FIRST_SEGMENT_LEN } else { 0 };
-        read_all(disk, &file, len_max, &mut bytes).map_err(io_error(&path))?;
+        read_all(&*file, len_max, &mut bytes).map_err(io_error(&path))?;
         if bytes.len() as u64 > len_max || holds_more_than_init_writes(&bytes, *name) {
             return Err(InitError::LogWithoutIdentity { segment: *name });
         }

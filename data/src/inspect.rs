@@ -85,7 +85,7 @@ pub enum Bad {
 }
 
 /// Passes everything in a data directory to `see`. Fails only if the log's directory cannot be listed.
-pub fn inspect<D: Disk>(disk: &mut D, see: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
+pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
     let identity = read_identity(disk);
     let mut cluster_id = None;
     match &identity {
@@ -110,7 +110,7 @@ pub fn inspect<D: Disk>(disk: &mut D, see: &mut impl FnMut(Record<'_>)) -> io::R
     let mut expected = SegmentName::FIRST;
     for name in names {
         let mut bytes = Vec::new();
-        let read = disk.open(&name.path()).and_then(|file| read_all(disk, &file, SEGMENT_LEN_MAX, &mut bytes));
+        let read = disk.open(&name.path()).and_then(|file| read_all(&*file, SEGMENT_LEN_MAX, &mut bytes));
         // The first segments are deleted once a snapshot covers their entries, or if they never had any.
         let is_first = expected == SegmentName::FIRST;
         let may_be_first =
@@ -136,7 +136,7 @@ fn begins_with_first_entry(segment: &[u8], cluster_id: ClusterId, name: SegmentN
 }
 
 /// Returns whether there is a complete snapshot.
-fn snapshots<D: Disk>(disk: &mut D, cluster_id: Option<ClusterId>, see: &mut impl FnMut(Record<'_>)) -> io::Result<bool> {
+fn snapshots(disk: &mut dyn Disk, cluster_id: Option<ClusterId>, see: &mut impl FnMut(Record<'_>)) -> io::Result<bool> {
     let mut names = match disk.list(SNAPSHOT_DIR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other?,
@@ -145,7 +145,7 @@ fn snapshots<D: Disk>(disk: &mut D, cluster_id: Option<ClusterId>, see: &mut imp
     let newest = names.iter().filter_map(|name| parse_snapshot_name(name)).max();
     for name in names {
         let file = format!("{SNAPSHOT_DIR}/{name}");
-        let file_len = disk.open(&file).and_then(|open| disk.file_len(&open)).unwrap_or(0);
+        let file_len = disk.open(&file).and_then(|open| open.size()).unwrap_or(0);
         match (parse_snapshot_name(&name).filter(|last| newest == Some(*last)), cluster_id) {
             (Some(last), Some(cluster_id)) => {
                 let mut header_seen = false;

@@ -68,7 +68,7 @@ pub mod limits;
 mod real;
 
 pub use batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind};
-pub use disk::{Disk, SyncStatus};
+pub use disk::{Disk, File, SyncStatus};
 pub use error::{BatchDamage, Damage, IdentityError, Inconsistency, InitError, OpenError, StoreError};
 pub use fake::{FakeDisk, FakeError};
 pub use identity::{Identity, InitialMember, cluster_id, read_identity, replace_identity};

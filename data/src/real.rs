@@ -1,10 +1,12 @@
 //! A real directory. It has the only clock of this crate, which measures the duration of syncs.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::cell::Cell;
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Instant;
 
 use nix::errno::Errno;
@@ -12,7 +14,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::statvfs::statvfs;
 
-use crate::disk::{Disk, write_zeros};
+use crate::disk::{Disk, File, write_zeros};
 use crate::identity::IDENTITY;
 use crate::lock::LOCK;
 use crate::segment_name::LOG_DIR;
@@ -27,7 +29,8 @@ const FILE_MODE: u32 = 0o600;
 pub struct RealDisk {
     dir: PathBuf,
     writable: bool,
-    last_sync_us: u64,
+    /// Shared with the open files.
+    last_sync_us: Rc<Cell<u64>>,
 }
 
 impl RealDisk {
@@ -52,7 +55,7 @@ impl RealDisk {
                 _ => {}
             }
             if let Some(parent) = made.parent() {
-                File::open(parent)?.sync_all()?;
+                fs::File::open(parent)?.sync_all()?;
             }
         }
         RealDisk::open(&dir)
@@ -86,7 +89,11 @@ impl RealDisk {
         if !fs::metadata(dir)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
-        Ok(RealDisk { dir: dir.to_owned(), writable, last_sync_us: 0 })
+        Ok(RealDisk { dir: dir.to_owned(), writable, last_sync_us: Rc::default() })
+    }
+
+    fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(RealFile { file: options.open(self.path(path))?, last_sync_us: self.last_sync_us.clone() }))
     }
 
     fn path(&self, path: &str) -> PathBuf {
@@ -95,8 +102,6 @@ impl RealDisk {
 }
 
 impl Disk for RealDisk {
-    type File = File;
-
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
         // No file of ours has a name that is not UTF-8.
         fs::read_dir(self.path(dir))?.filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose()).collect()
@@ -109,68 +114,12 @@ impl Disk for RealDisk {
         }
     }
 
-    fn create(&mut self, path: &str) -> io::Result<File> {
-        OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(self.path(path))
+    fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        self.open_with(path, OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE))
     }
 
-    fn open(&mut self, path: &str) -> io::Result<File> {
-        OpenOptions::new().read(true).write(self.writable).open(self.path(path))
-    }
-
-    fn read_at(&mut self, file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        let mut read = 0;
-        while read < buf.len() {
-            match file.read_at(&mut buf[read..], offset + read as u64) {
-                Ok(0) => break,
-                Ok(count) => read += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(read)
-    }
-
-    fn file_len(&mut self, file: &File) -> io::Result<u64> {
-        Ok(file.metadata()?.len())
-    }
-
-    fn write_at(&mut self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        file.write_all_at(bytes, offset)
-    }
-
-    fn write_parts_at(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let slices: Vec<_> = parts.iter().map(|part| io::IoSlice::new(part)).collect();
-        let written = match nix::sys::uio::pwritev(file, &slices, offset.cast_signed()) {
-            Err(Errno::EINTR) => 0,
-            written => written?,
-        };
-        let is_short = written < parts.iter().map(|part| part.len()).sum();
-        if is_short { file.write_all_at(&parts.concat()[written..], offset + written as u64) } else { Ok(()) }
-    }
-
-    fn allocate(&mut self, file: &File, from: u64, to: u64) -> io::Result<()> {
-        match fallocate(file, FallocateFlags::empty(), from.cast_signed(), (to - from).cast_signed()) {
-            Err(Errno::EOPNOTSUPP | Errno::EINTR) => write_zeros(self, file, from, to),
-            other => Ok(other?),
-        }
-    }
-
-    fn set_len(&mut self, file: &File, len: u64) -> io::Result<()> {
-        file.set_len(len)
-    }
-
-    #[expect(unsafe_code, reason = "no crate that we use has this call; it takes a descriptor that is open and three numbers")]
-    fn write_behind(&mut self, file: &File, offset: u64, len: u64) {
-        let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else { return };
-        // SAFETY: it accesses no memory of this process.
-        unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
-    }
-
-    fn sync(&mut self, file: &File) -> io::Result<()> {
-        let start = Instant::now();
-        let result = file.sync_data(); // fdatasync also syncs a changed length
-        self.last_sync_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-        result
+    fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        self.open_with(path, OpenOptions::new().read(true).write(self.writable))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -182,7 +131,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
-        File::open(self.path(dir))?.sync_all()
+        fs::File::open(self.path(dir))?.sync_all()
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -191,7 +140,71 @@ impl Disk for RealDisk {
     }
 
     fn last_sync_us(&self) -> u64 {
-        self.last_sync_us
+        self.last_sync_us.get()
+    }
+}
+
+#[derive(Debug)]
+struct RealFile {
+    file: fs::File,
+    last_sync_us: Rc<Cell<u64>>,
+}
+
+impl File for RealFile {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        let mut read = 0;
+        while read < buf.len() {
+            match self.file.read_at(&mut buf[read..], offset + read as u64) {
+                Ok(0) => break,
+                Ok(count) => read += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(read)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(bytes, offset)
+    }
+
+    fn write_parts_at(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let slices: Vec<_> = parts.iter().map(|part| io::IoSlice::new(part)).collect();
+        let written = match nix::sys::uio::pwritev(&self.file, &slices, offset.cast_signed()) {
+            Err(Errno::EINTR) => 0,
+            written => written?,
+        };
+        let is_short = written < parts.iter().map(|part| part.len()).sum();
+        if is_short { self.file.write_all_at(&parts.concat()[written..], offset + written as u64) } else { Ok(()) }
+    }
+
+    fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        match fallocate(&self.file, FallocateFlags::empty(), from.cast_signed(), (to - from).cast_signed()) {
+            Err(Errno::EOPNOTSUPP | Errno::EINTR) => write_zeros(self, from, to),
+            other => Ok(other?),
+        }
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    #[expect(unsafe_code, reason = "no crate that we use has this call; it takes a descriptor that is open and three numbers")]
+    fn write_behind(&self, offset: u64, len: u64) {
+        let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else { return };
+        // SAFETY: it accesses no memory of this process.
+        unsafe { libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let start = Instant::now();
+        let result = self.file.sync_data(); // fdatasync also syncs a changed length
+        self.last_sync_us.set(u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX));
+        result
     }
 }
 
@@ -245,8 +258,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = RealDisk::open(dir.path()).unwrap();
         let file = disk.create("a").unwrap();
-        disk.write_at(&file, 0, b"head").unwrap();
-        disk.allocate(&file, 4, 1 << 20).unwrap();
+        file.write_at(0, b"head").unwrap();
+        file.allocate(4, 1 << 20).unwrap();
         assert!(fs::read(dir.path().join("a")).unwrap() == [&b"head"[..], &vec![0; (1 << 20) - 4]].concat());
     }
 }

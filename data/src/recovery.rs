@@ -33,7 +33,7 @@ use std::io;
 use raft::{ClusterId, CoverageMarks, EntryId, EntryMeta, HardState, Index, Term};
 
 use crate::batch::{self, BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches};
-use crate::disk::{Disk, is_zero_from, read_all, write_zeros};
+use crate::disk::{Disk, File, is_zero_from, read_all, write_zeros};
 use crate::error::{Damage, Inconsistency, OpenError};
 use crate::garbage::TEMPORARY;
 use crate::identity::Identity;
@@ -71,24 +71,24 @@ impl Recovered {
 }
 
 /// What a store starts from.
-pub(crate) struct Recovery<F> {
+pub(crate) struct Recovery {
     pub(crate) recovered: Recovered,
     pub(crate) places: VecDeque<Place>,
     pub(crate) sealed: bool,
     /// The first existing segment.
     pub(crate) oldest: SegmentName,
-    pub(crate) current: Segment<F>,
+    pub(crate) current: Segment,
     /// Offset of the next batch in it.
     pub(crate) used: u64,
-    pub(crate) spare: Spare<F>,
-    pub(crate) snapshots: Snapshots<F>,
+    pub(crate) spare: Spare,
+    pub(crate) snapshots: Snapshots,
     /// Whether the newest snapshot, if there is one, ends in this log. Otherwise it must be installed.
     pub(crate) holds_snapshot: bool,
     pub(crate) coverage: CoverageMarks,
 }
 
 /// Reads the log like an opening store, but changes nothing. Returns what `kvnode run` would start from, or its error.
-pub fn verify<D: Disk>(disk: &mut D, identity: &Identity) -> Result<Recovered, OpenError> {
+pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, OpenError> {
     let Survey { log, found, holds_snapshot, .. } = survey(disk, identity.cluster_id)?;
     open_spare(disk, identity.cluster_id, log.last.name.next(), 0)?;
     let (recovered, _) = log.replay.into_recovered(found.newest);
@@ -98,7 +98,7 @@ pub fn verify<D: Disk>(disk: &mut D, identity: &Identity) -> Result<Recovered, O
 }
 
 /// Reads the log, repairs its end and makes it durable. New segments get the length `segment_len`.
-pub(crate) fn recover<D: Disk>(disk: &mut D, cluster_id: ClusterId, segment_len: u64) -> Result<Recovery<D::File>, OpenError> {
+pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u64) -> Result<Recovery, OpenError> {
     let Survey { log, found, holds_snapshot } = survey(disk, cluster_id)?;
     let LogSurvey { replay, oldest, last: LastBatch { name, size, offset, bytes }, torn } = log;
     let mut spare = open_spare(disk, cluster_id, name.next(), next_segment_len(segment_len, size))?;
@@ -118,10 +118,10 @@ pub(crate) fn recover<D: Disk>(disk: &mut D, cluster_id: ClusterId, segment_len:
     // Nothing was written so far. The following steps keep all promises, and can be repeated if a crash interrupts them.
     if let Some(Torn { name, from, to }) = torn {
         let file = open(disk, name)?;
-        write_zeros(disk, &file, from, to).and_then(|()| disk.sync(&file)).map_err(io_error(name))?;
+        write_zeros(&*file, from, to).and_then(|()| file.sync()).map_err(io_error(name))?;
     }
     let file = open(disk, name)?;
-    disk.write_at(&file, offset, &bytes).and_then(|()| disk.sync(&file)).map_err(io_error(name))?;
+    file.write_at(offset, &bytes).and_then(|()| file.sync()).map_err(io_error(name))?;
     if spare.is_filled() {
         // The last process may have failed to sync this header or the next file.
         spare.finish(disk, cluster_id).map_err(io_error(name.next()))?;
@@ -137,7 +137,7 @@ pub(crate) fn recover<D: Disk>(disk: &mut D, cluster_id: ClusterId, segment_len:
 }
 
 /// Deletes the remains of segments that were being freed, and those of an interrupted replacement.
-fn remove_garbage<D: Disk>(disk: &mut D) -> Result<(), OpenError> {
+fn remove_garbage(disk: &mut dyn Disk) -> Result<(), OpenError> {
     let is_garbage = |name: &String| name.strip_suffix(TEMPORARY).or(name.strip_suffix(NEW)).and_then(SegmentName::parse).is_some();
     let names = disk.list(LOG_DIR).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
     for path in names.iter().filter(|name| is_garbage(name)).map(|name| format!("{LOG_DIR}/{name}")) {
@@ -153,7 +153,7 @@ struct Survey {
     holds_snapshot: bool,
 }
 
-fn survey<D: Disk>(disk: &mut D, cluster_id: ClusterId) -> Result<Survey, OpenError> {
+fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Survey, OpenError> {
     let found = snapshots::survey(disk, cluster_id)?;
     let mut log = survey_log(disk, cluster_id)?;
     let holds_snapshot = log.replay.settle_base(found.newest.map(|newest| newest.meta.last), log.oldest)?;
@@ -184,14 +184,14 @@ struct Torn {
     to: u64,
 }
 
-fn survey_log<D: Disk>(disk: &mut D, cluster_id: ClusterId) -> Result<LogSurvey, OpenError> {
+fn survey_log(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<LogSurvey, OpenError> {
     let (oldest, names) = segments(disk)?;
     let last_used = last_used(disk, oldest, &names)?;
     let mut bytes = Vec::new();
     let (mut replay, mut last, mut torn) = (Replay::new(oldest == SegmentName::FIRST), None, None);
     for name in names.into_iter().take_while(|name| *name <= last_used) {
         let file = open(disk, name)?;
-        read(disk, name, &file, &mut bytes)?;
+        read(name, &*file, &mut bytes)?;
         let SegmentHeader { size, .. } =
             SegmentHeader::decode(&bytes, cluster_id, name).map_err(|error| header_error(name, error, bytes.len() as u64))?;
         bytes.truncate(to_usize(size));
@@ -220,7 +220,7 @@ fn survey_log<D: Disk>(disk: &mut D, cluster_id: ClusterId) -> Result<LogSurvey,
 }
 
 /// The first segment, and all segments in order. Fails if one is missing.
-fn segments<D: Disk>(disk: &mut D) -> Result<(SegmentName, Vec<SegmentName>), OpenError> {
+fn segments(disk: &mut dyn Disk) -> Result<(SegmentName, Vec<SegmentName>), OpenError> {
     let names = match disk.list(LOG_DIR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other.map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?,
@@ -235,13 +235,13 @@ fn segments<D: Disk>(disk: &mut D) -> Result<(SegmentName, Vec<SegmentName>), Op
 }
 
 /// The last segment in which a batch was started. After it come the spare segment and, if that is complete, one more empty file.
-fn last_used<D: Disk>(disk: &mut D, oldest: SegmentName, names: &[SegmentName]) -> Result<SegmentName, OpenError> {
+fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName]) -> Result<SegmentName, OpenError> {
     let mut unused = 0;
     let mut last_len = 0;
     for name in names.iter().rev() {
         let file = open(disk, *name)?;
-        let file_len = file_len(disk, *name, &file)?;
-        if is_zero_from(disk, &file, SEGMENT_HEADER_LEN as u64).map_err(io_error(*name))? {
+        let file_len = file_len(*name, &*file)?;
+        if is_zero_from(&*file, SEGMENT_HEADER_LEN as u64).map_err(io_error(*name))? {
             unused += 1;
             last_len = if unused == 1 { file_len } else { last_len };
             continue;
@@ -266,13 +266,13 @@ fn no_batch(oldest: SegmentName) -> OpenError {
 }
 
 /// The segment after the last batch: complete, or still to be prepared.
-fn open_spare<D: Disk>(disk: &mut D, cluster_id: ClusterId, name: SegmentName, segment_len: u64) -> Result<Spare<D::File>, OpenError> {
+fn open_spare(disk: &mut dyn Disk, cluster_id: ClusterId, name: SegmentName, segment_len: u64) -> Result<Spare, OpenError> {
     let file = open(disk, name)?;
-    let file_len = file_len(disk, name, &file)?;
+    let file_len = file_len(name, &*file)?;
     let mut head = [0; SEGMENT_HEADER_LEN];
-    let read = disk.read_at(&file, 0, &mut head).map_err(io_error(name))?;
+    let read = file.read_at(0, &mut head).map_err(io_error(name))?;
     let error = match SegmentHeader::decode_head(&head[..read], file_len, cluster_id, name) {
-        Ok(SegmentHeader { size, .. }) if is_zero_from(disk, &file, size).map_err(io_error(name))? => {
+        Ok(SegmentHeader { size, .. }) if is_zero_from(&*file, size).map_err(io_error(name))? => {
             return Ok(Spare::found(Segment { name, size, file }));
         }
         Ok(SegmentHeader { size, .. }) => HeaderError::Damaged(Damage::Length { expected: size }),
@@ -426,19 +426,19 @@ impl Replay {
     }
 }
 
-fn open<D: Disk>(disk: &mut D, name: SegmentName) -> Result<D::File, OpenError> {
+fn open(disk: &mut dyn Disk, name: SegmentName) -> Result<Box<dyn File>, OpenError> {
     disk.open(&name.path()).map_err(io_error(name))
 }
 
-fn read<D: Disk>(disk: &mut D, name: SegmentName, file: &D::File, bytes: &mut Vec<u8>) -> Result<(), OpenError> {
-    file_len(disk, name, file)?;
-    read_all(disk, file, SEGMENT_LEN_MAX, bytes).map_err(io_error(name))
+fn read(name: SegmentName, file: &dyn File, bytes: &mut Vec<u8>) -> Result<(), OpenError> {
+    file_len(name, file)?;
+    read_all(file, SEGMENT_LEN_MAX, bytes).map_err(io_error(name))
 }
 
 /// The length of a segment's file, without trailing zeros beyond the largest possible segment.
-fn file_len<D: Disk>(disk: &mut D, name: SegmentName, file: &D::File) -> Result<u64, OpenError> {
-    let file_len = disk.file_len(file).map_err(io_error(name))?;
-    if SEGMENT_LEN_MAX < file_len && !is_zero_from(disk, file, SEGMENT_LEN_MAX).map_err(io_error(name))? {
+fn file_len(name: SegmentName, file: &dyn File) -> Result<u64, OpenError> {
+    let file_len = file.size().map_err(io_error(name))?;
+    if SEGMENT_LEN_MAX < file_len && !is_zero_from(file, SEGMENT_LEN_MAX).map_err(io_error(name))? {
         return Err(corrupt(name, SEGMENT_LEN_MAX, Damage::Length { expected: SEGMENT_LEN_MAX }));
     }
     Ok(file_len.min(SEGMENT_LEN_MAX))

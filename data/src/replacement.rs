@@ -12,7 +12,7 @@ use std::io;
 
 use raft::HardState;
 
-use crate::disk::{Disk, SyncStatus, exists};
+use crate::disk::{Disk, File, exists};
 use crate::error::InitError;
 use crate::identity::{IDENTITY, IDENTITY_TMP, Identity, NEW_IDENTITY};
 use crate::init::{init_after, io_error, remove_leftovers};
@@ -26,8 +26,8 @@ pub(crate) const NEW: &str = ".new";
 /// Replaces everything in the directory by a snapshot of the state at `meta`, and an empty log after it. `content` appends the next piece of the
 /// snapshot, and returns whether more follows. The disk needs space for both the old and the new content. The directory may be empty, but a log
 /// without an identity is not replaced.
-pub fn replace<D: Disk>(
-    disk: &mut D,
+pub fn replace(
+    disk: &mut dyn Disk,
     identity: &Identity,
     hard_state: HardState,
     meta: SnapshotMeta,
@@ -52,7 +52,7 @@ pub fn replace<D: Disk>(
 
 /// Finishes a replacement that a crash has interrupted. Call it when `read_identity` fails with `IdentityError::Unfinished`. The caller has locked the
 /// directory.
-pub fn finish_replacement<D: Disk>(disk: &mut D) -> io::Result<()> {
+pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
     if !exists(disk, NEW_IDENTITY)? {
         return Ok(()); // another process has finished it
     }
@@ -81,8 +81,8 @@ pub fn finish_replacement<D: Disk>(disk: &mut D) -> io::Result<()> {
     disk.sync_dir("")
 }
 
-fn write_snapshot<D: Disk>(
-    disk: &mut D,
+fn write_snapshot(
+    disk: &mut dyn Disk,
     identity: &Identity,
     meta: SnapshotMeta,
     mut content: impl FnMut(&mut Vec<u8>) -> bool,
@@ -97,14 +97,14 @@ fn write_snapshot<D: Disk>(
         while has_more {
             has_more = content(&mut piece);
             encoder.push(&piece, &mut bytes);
-            disk.write_at(&file, len, &bytes)?;
+            file.write_at(len, &bytes)?;
             len += bytes.len() as u64;
             piece.clear();
             bytes.clear();
         }
         encoder.finish(&mut bytes);
-        disk.write_at(&file, len, &bytes)?;
-        disk.sync(&file)?;
+        file.write_at(len, &bytes)?;
+        file.sync()?;
         disk.sync_dir(SNAPSHOT_DIR)
     };
     write().map_err(io_error(&path))
@@ -115,9 +115,10 @@ fn path(dir: &str, name: &str) -> String {
 }
 
 /// The new files of a directory, under their final names.
-struct NewFiles<'a, D>(&'a mut D);
+#[derive(Debug)]
+struct NewFiles<'a>(&'a mut dyn Disk);
 
-impl<D: Disk> NewFiles<'_, D> {
+impl NewFiles<'_> {
     /// Deletes what an interrupted replacement has left.
     fn clear(&mut self) -> io::Result<()> {
         for dir in ["", LOG_DIR, SNAPSHOT_DIR] {
@@ -129,9 +130,7 @@ impl<D: Disk> NewFiles<'_, D> {
     }
 }
 
-impl<D: Disk> Disk for NewFiles<'_, D> {
-    type File = D::File;
-
+impl Disk for NewFiles<'_> {
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
         let names = match self.0.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -146,36 +145,12 @@ impl<D: Disk> Disk for NewFiles<'_, D> {
         self.0.make_dir(dir)
     }
 
-    fn create(&mut self, path: &str) -> io::Result<D::File> {
+    fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
         self.0.create(&(path.to_owned() + NEW))
     }
 
-    fn open(&mut self, path: &str) -> io::Result<D::File> {
+    fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
         self.0.open(&(path.to_owned() + NEW))
-    }
-
-    fn read_at(&mut self, file: &D::File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(file, offset, buf)
-    }
-
-    fn file_len(&mut self, file: &D::File) -> io::Result<u64> {
-        self.0.file_len(file)
-    }
-
-    fn write_at(&mut self, file: &D::File, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_at(file, offset, bytes)
-    }
-
-    fn set_len(&mut self, file: &D::File, len: u64) -> io::Result<()> {
-        self.0.set_len(file, len)
-    }
-
-    fn sync(&mut self, file: &D::File) -> io::Result<()> {
-        self.0.sync(file)
-    }
-
-    fn start_sync(&mut self, file: &D::File) -> io::Result<SyncStatus> {
-        self.0.start_sync(file)
     }
 
     fn sync_finished(&mut self) -> io::Result<bool> {

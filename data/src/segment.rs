@@ -24,7 +24,7 @@
 use crc32c::crc32c;
 use raft::ClusterId;
 
-use crate::disk::nonzero_len;
+use crate::disk::{File, nonzero_len};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
@@ -96,10 +96,10 @@ impl SegmentHeader {
 }
 
 #[derive(Debug)]
-pub(crate) struct Segment<F> {
+pub(crate) struct Segment {
     pub(crate) name: SegmentName,
     pub(crate) size: u64,
-    pub(crate) file: F,
+    pub(crate) file: Box<dyn File>,
 }
 
 /// Where an entry is on disk. It has only 16 bytes, because there is one for each entry of the log.

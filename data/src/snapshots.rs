@@ -8,7 +8,7 @@ use std::io;
 
 use raft::{ClusterId, CoverageMarks, EntryId, TERM_AND_INDEX_LIMIT};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, File};
 use crate::error::{OpenError, StoreError};
 use crate::garbage::TEMPORARY;
 use crate::limits::SNAPSHOT_READ_LEN;
@@ -22,31 +22,31 @@ use crate::snapshot::{
 const INCOMING: &str = "snapshot/incoming.tmp";
 
 #[derive(Debug)]
-pub(crate) struct Snapshots<F> {
+pub(crate) struct Snapshots {
     cluster_id: ClusterId,
     newest: Option<SnapshotInfo>,
     /// Complete ones that a newer one has replaced, oldest first.
     older: Vec<EntryId>,
     /// Kept although it is replaced, because a peer is receiving it.
     pinned: Option<EntryId>,
-    taking: Option<SnapshotWriter<F>>,
-    incoming: Option<IncomingFile<F>>,
+    taking: Option<SnapshotWriter>,
+    incoming: Option<IncomingFile>,
     /// The complete snapshot that was read last.
-    reader: Option<(SnapshotInfo, F)>,
+    reader: Option<(SnapshotInfo, Box<dyn File>)>,
     no_space: bool,
 }
 
 #[derive(Debug)]
-struct SnapshotWriter<F> {
+struct SnapshotWriter {
     encoder: SnapshotEncoder,
-    file: F,
+    file: Box<dyn File>,
     len: u64,
 }
 
 #[derive(Debug)]
-struct IncomingFile<F> {
+struct IncomingFile {
     last: EntryId,
-    file: F,
+    file: Box<dyn File>,
     len: u64,
     /// The first bytes, until the header is complete.
     header: Vec<u8>,
@@ -78,7 +78,7 @@ impl SnapshotFiles {
 }
 
 /// Lists the directory, and reads the header of the newest snapshot.
-pub(crate) fn survey<D: Disk>(disk: &mut D, cluster_id: ClusterId) -> Result<SnapshotFiles, OpenError> {
+pub(crate) fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<SnapshotFiles, OpenError> {
     let names = match disk.list(SNAPSHOT_DIR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok(SnapshotFiles { newest: None, leftovers: Vec::new(), has_dir: false });
@@ -97,18 +97,18 @@ pub(crate) fn survey<D: Disk>(disk: &mut D, cluster_id: ClusterId) -> Result<Sna
 }
 
 /// Reads the header of a complete snapshot.
-fn read_info<D: Disk>(disk: &mut D, cluster_id: ClusterId, last: EntryId) -> Result<SnapshotInfo, OpenError> {
+fn read_info(disk: &mut dyn Disk, cluster_id: ClusterId, last: EntryId) -> Result<SnapshotInfo, OpenError> {
     let path = snapshot_path(last);
     let file = disk.open(&path).map_err(open_error(&path))?;
     let mut header = [0; SNAPSHOT_HEADER_LEN];
-    let read = disk.read_at(&file, 0, &mut header).map_err(open_error(&path))?;
+    let read = file.read_at(0, &mut header).map_err(open_error(&path))?;
     let meta = if read < header.len() {
         Err(SnapshotDamage { offset: read as u64, what: SnapshotFault::Truncated })
     } else {
         decode_header(&header, cluster_id)
     };
     let meta = meta.and_then(|meta| named(meta, last)).map_err(|damage| OpenError::Snapshot { file: path.clone(), damage })?;
-    let len = disk.file_len(&file).map_err(open_error(&path))?;
+    let len = file.size().map_err(open_error(&path))?;
     Ok(SnapshotInfo { meta, len })
 }
 
@@ -117,9 +117,9 @@ fn named(meta: SnapshotMeta, last: EntryId) -> Result<SnapshotMeta, SnapshotDama
     if meta.last == last { Ok(meta) } else { Err(SnapshotDamage { offset: 0, what: SnapshotFault::OtherEntry(meta.last) }) }
 }
 
-impl<F> Snapshots<F> {
+impl Snapshots {
     /// Deletes the leftovers.
-    pub(crate) fn open<D: Disk<File = F>>(disk: &mut D, cluster_id: ClusterId, found: SnapshotFiles) -> Result<Snapshots<F>, OpenError> {
+    pub(crate) fn open(disk: &mut dyn Disk, cluster_id: ClusterId, found: SnapshotFiles) -> Result<Snapshots, OpenError> {
         if !found.has_dir {
             disk.make_dir(SNAPSHOT_DIR).and_then(|()| disk.sync_dir("")).map_err(open_error(SNAPSHOT_DIR))?;
         }
@@ -153,7 +153,7 @@ impl<F> Snapshots<F> {
 
     // Taking a snapshot.
 
-    pub(crate) fn begin<D: Disk<File = F>>(&mut self, disk: &mut D, meta: SnapshotMeta) -> Result<(), StoreError> {
+    pub(crate) fn begin(&mut self, disk: &mut dyn Disk, meta: SnapshotMeta) -> Result<(), StoreError> {
         assert!(self.taking.is_none(), "a snapshot of {} while another is taken", meta.last);
         assert!(self.newest.is_none_or(|newest| newest.meta.last <= meta.last), "a snapshot of {} behind a newer one", meta.last);
         self.no_space = false;
@@ -169,7 +169,7 @@ impl<F> Snapshots<F> {
         self.taking.is_some()
     }
 
-    pub(crate) fn write<D: Disk<File = F>>(&mut self, disk: &mut D, content: &[u8]) -> Result<(), StoreError> {
+    pub(crate) fn write(&mut self, disk: &mut dyn Disk, content: &[u8]) -> Result<(), StoreError> {
         let Some(mut taking) = self.taking.take() else { return Ok(()) };
         let mut bytes = Vec::new();
         taking.encoder.push(content, &mut bytes);
@@ -178,7 +178,7 @@ impl<F> Snapshots<F> {
             self.taking = Some(taking);
             return Ok(());
         }
-        let written = append(disk, &taking.file, taking.len, &bytes);
+        let written = append(&*taking.file, taking.len, &bytes);
         taking.len += bytes.len() as u64;
         if self.settle(disk, &path, "write", written)?.is_some() {
             self.taking = Some(taking);
@@ -186,20 +186,20 @@ impl<F> Snapshots<F> {
         Ok(())
     }
 
-    pub(crate) fn finish<D: Disk<File = F>>(&mut self, disk: &mut D) -> Result<Option<SnapshotInfo>, StoreError> {
+    pub(crate) fn finish(&mut self, disk: &mut dyn Disk) -> Result<Option<SnapshotInfo>, StoreError> {
         let Some(SnapshotWriter { encoder, file, len }) = self.taking.take() else { return Ok(None) };
         let meta = encoder.meta();
         let path = taking_path(meta.last);
         let mut bytes = Vec::new();
         encoder.finish(&mut bytes);
-        let written = append(disk, &file, len, &bytes).and_then(|()| disk.sync(&file));
+        let written = append(&*file, len, &bytes).and_then(|()| file.sync());
         if self.settle(disk, &path, "write", written)?.is_none() {
             return Ok(None);
         }
         self.publish(disk, &path, SnapshotInfo { meta, len: len + bytes.len() as u64 })
     }
 
-    pub(crate) fn abort<D: Disk<File = F>>(&mut self, disk: &mut D) -> Result<(), StoreError> {
+    pub(crate) fn abort(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
         match self.taking.take() {
             Some(taking) => remove(disk, &taking_path(taking.encoder.meta().last)),
             None => Ok(()),
@@ -208,7 +208,7 @@ impl<F> Snapshots<F> {
 
     // Receiving a snapshot.
 
-    pub(crate) fn begin_incoming<D: Disk<File = F>>(&mut self, disk: &mut D, last: EntryId) -> Result<(), StoreError> {
+    pub(crate) fn begin_incoming(&mut self, disk: &mut dyn Disk, last: EntryId) -> Result<(), StoreError> {
         self.abort_incoming(disk)?;
         self.no_space = false;
         let created = create_anew(disk, INCOMING);
@@ -218,9 +218,9 @@ impl<F> Snapshots<F> {
         Ok(())
     }
 
-    pub(crate) fn write_incoming<D: Disk<File = F>>(&mut self, disk: &mut D, bytes: &[u8]) -> Result<(), StoreError> {
+    pub(crate) fn write_incoming(&mut self, disk: &mut dyn Disk, bytes: &[u8]) -> Result<(), StoreError> {
         let Some(mut incoming) = self.incoming.take() else { return Ok(()) };
-        let written = append(disk, &incoming.file, incoming.len, bytes);
+        let written = append(&*incoming.file, incoming.len, bytes);
         if self.settle(disk, INCOMING, "write", written)?.is_some() {
             let missing = SNAPSHOT_HEADER_LEN - incoming.header.len();
             incoming.header.extend_from_slice(&bytes[..bytes.len().min(missing)]);
@@ -234,7 +234,7 @@ impl<F> Snapshots<F> {
         self.incoming.as_ref().map(|incoming| (incoming.last, incoming.len))
     }
 
-    pub(crate) fn abort_incoming<D: Disk<File = F>>(&mut self, disk: &mut D) -> Result<(), StoreError> {
+    pub(crate) fn abort_incoming(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
         match self.incoming.take() {
             Some(_) => remove(disk, INCOMING),
             None => Ok(()),
@@ -242,12 +242,12 @@ impl<F> Snapshots<F> {
     }
 
     /// The disk has no room for the log entries after it.
-    pub(crate) fn abort_incoming_for_space<D: Disk<File = F>>(&mut self, disk: &mut D) -> Result<(), StoreError> {
+    pub(crate) fn abort_incoming_for_space(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
         self.no_space |= self.incoming.is_some();
         self.abort_incoming(disk)
     }
 
-    pub(crate) fn finish_incoming<D: Disk<File = F>>(&mut self, disk: &mut D) -> Result<Option<SnapshotInfo>, StoreError> {
+    pub(crate) fn finish_incoming(&mut self, disk: &mut dyn Disk) -> Result<Option<SnapshotInfo>, StoreError> {
         let Some(IncomingFile { last, file, len, header }) = self.incoming.take() else { return Ok(None) };
         let meta = header.first_chunk().and_then(|header| decode_header(header, self.cluster_id).ok()).filter(|meta| meta.last == last);
         // The log must be able to continue after it.
@@ -261,7 +261,7 @@ impl<F> Snapshots<F> {
         if self.taking.as_ref().is_some_and(|taking| taking.encoder.meta().last <= last) {
             self.abort(disk)?;
         }
-        let synced = disk.sync(&file);
+        let synced = file.sync();
         if self.settle(disk, INCOMING, "sync", synced)?.is_none() {
             return Ok(None);
         }
@@ -271,9 +271,9 @@ impl<F> Snapshots<F> {
     // Complete snapshots.
 
     /// Appends bytes of a file to `out`, and returns the length of the file.
-    pub(crate) fn read<D: Disk<File = F>>(
+    pub(crate) fn read(
         &mut self,
-        disk: &mut D,
+        disk: &mut dyn Disk,
         last: EntryId,
         offset: u64,
         len_max: usize,
@@ -288,7 +288,7 @@ impl<F> Snapshots<F> {
                     return Ok(None);
                 }
                 let file = disk.open(&path).map_err(store_error(&path, "open"))?;
-                let len = disk.file_len(&file).map_err(store_error(&path, "read"))?;
+                let len = file.size().map_err(store_error(&path, "read"))?;
                 (SnapshotInfo { meta: SnapshotMeta { last, time_ms: 0 }, len }, file)
             }
         };
@@ -297,7 +297,7 @@ impl<F> Snapshots<F> {
             let at = out.len();
             let wanted = usize::try_from(info.len - offset).map_or(len_max, |left| left.min(len_max));
             out.resize(at + wanted, 0);
-            let read = disk.read_at(&file, offset, &mut out[at..]).map_err(store_error(&path, "read"))?;
+            let read = file.read_at(offset, &mut out[at..]).map_err(store_error(&path, "read"))?;
             out.truncate(at + read);
         }
         self.reader = Some((info, file));
@@ -325,7 +325,7 @@ impl<F> Snapshots<F> {
     }
 
     /// Renames a synced file to its final name.
-    fn publish<D: Disk<File = F>>(&mut self, disk: &mut D, path: &str, info: SnapshotInfo) -> Result<Option<SnapshotInfo>, StoreError> {
+    fn publish(&mut self, disk: &mut dyn Disk, path: &str, info: SnapshotInfo) -> Result<Option<SnapshotInfo>, StoreError> {
         let last = info.meta.last;
         let renamed = disk.rename(path, &snapshot_path(last));
         if self.settle(disk, path, "rename", renamed)?.is_none() {
@@ -340,13 +340,7 @@ impl<F> Snapshots<F> {
     }
 
     /// Handles the result of a step on an unfinished file. `None`: the disk was full, and the file was deleted.
-    fn settle<D: Disk<File = F>, T>(
-        &mut self,
-        disk: &mut D,
-        path: &str,
-        what: &'static str,
-        result: io::Result<T>,
-    ) -> Result<Option<T>, StoreError> {
+    fn settle<T>(&mut self, disk: &mut dyn Disk, path: &str, what: &'static str, result: io::Result<T>) -> Result<Option<T>, StoreError> {
         match result {
             Err(error) if is_no_space(&error) => {
                 self.no_space = true;
@@ -361,8 +355,8 @@ impl<F> Snapshots<F> {
 }
 
 /// Passes the verified content of a complete snapshot to `each`, and returns its position.
-pub(crate) fn load<D: Disk>(
-    disk: &mut D,
+pub(crate) fn load(
+    disk: &mut dyn Disk,
     cluster_id: ClusterId,
     last: EntryId,
     mut each: impl FnMut(SnapshotMeta, &[u8]),
@@ -372,10 +366,10 @@ pub(crate) fn load<D: Disk>(
     let file = disk.open(&path).map_err(open_error(&path))?;
     let mut decoder = SnapshotDecoder::new(cluster_id);
     // Most snapshots are much shorter than the buffer for long ones.
-    let file_len = disk.file_len(&file).map_err(open_error(&path))?;
+    let file_len = file.size().map_err(open_error(&path))?;
     let mut bytes = vec![0; usize::try_from(file_len).unwrap_or(SNAPSHOT_READ_LEN).clamp(1, SNAPSHOT_READ_LEN)];
     loop {
-        let read = disk.read_at(&file, decoder.len(), &mut bytes).map_err(open_error(&path))?;
+        let read = file.read_at(decoder.len(), &mut bytes).map_err(open_error(&path))?;
         if read == 0 {
             return decoder.end().map(|_| ()).map_err(damaged);
         }
@@ -390,7 +384,7 @@ fn taking_path(last: EntryId) -> String {
     snapshot_path(last) + TEMPORARY
 }
 
-fn create_anew<D: Disk>(disk: &mut D, path: &str) -> io::Result<D::File> {
+fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn File>> {
     match disk.create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             disk.remove(path)?;
@@ -400,13 +394,13 @@ fn create_anew<D: Disk>(disk: &mut D, path: &str) -> io::Result<D::File> {
     }
 }
 
-fn append<D: Disk>(disk: &mut D, file: &D::File, len: u64, bytes: &[u8]) -> io::Result<()> {
-    disk.write_at(file, len, bytes)?;
-    disk.write_behind(file, len, bytes.len() as u64);
+fn append(file: &dyn File, len: u64, bytes: &[u8]) -> io::Result<()> {
+    file.write_at(len, bytes)?;
+    file.write_behind(len, bytes.len() as u64);
     Ok(())
 }
 
-fn remove<D: Disk>(disk: &mut D, path: &str) -> Result<(), StoreError> {
+fn remove(disk: &mut dyn Disk, path: &str) -> Result<(), StoreError> {
     disk.remove(path).map_err(store_error(path, "remove"))
 }
 

@@ -4,31 +4,31 @@ use std::io;
 
 use raft::ClusterId;
 
-use crate::disk::{Disk, write_zeros};
+use crate::disk::{Disk, File, write_zeros};
 use crate::limits::{LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
 use crate::segment::{Segment, SegmentHeader};
 use crate::segment_name::{LOG_DIR, SegmentName};
 
 /// The segment after the current one.
 #[derive(Debug)]
-pub(crate) struct Spare<F> {
-    pub(crate) segment: Segment<F>,
+pub(crate) struct Spare {
+    pub(crate) segment: Segment,
     /// Length of the zeros written or allocated so far.
     filled: u64,
     /// Some zeros may not be on disk yet.
     unsynced: bool,
     /// The empty file after this one. It exists once the header is written and the segment is ready for batches.
-    following: Option<F>,
+    following: Option<Box<dyn File>>,
 }
 
-impl<F> Spare<F> {
+impl Spare {
     /// A file with nothing but zeros after its header, which is ignored.
-    pub(crate) fn unfinished(name: SegmentName, size: u64, file: F) -> Spare<F> {
+    pub(crate) fn unfinished(name: SegmentName, size: u64, file: Box<dyn File>) -> Spare {
         Spare { segment: Segment { name, size, file }, filled: 0, unsynced: false, following: None }
     }
 
     /// A file with a complete header and zeros, found by recovery. `finish` must run again.
-    pub(crate) fn found(segment: Segment<F>) -> Spare<F> {
+    pub(crate) fn found(segment: Segment) -> Spare {
         Spare { filled: segment.size, segment, unsynced: false, following: None }
     }
 
@@ -49,9 +49,9 @@ impl<F> Spare<F> {
     }
 
     /// Fills the next slice without waiting for the disk; once all are filled, syncs them; then finishes the segment.
-    pub(crate) fn prepare_slice<D: Disk<File = F>>(&mut self, disk: &mut D, cluster_id: ClusterId, last_batch_len: u64) -> io::Result<()> {
+    pub(crate) fn prepare_slice(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, last_batch_len: u64) -> io::Result<()> {
         if self.is_filled() {
-            return if self.unsynced { self.sync(disk) } else { self.finish(disk, cluster_id) };
+            return if self.unsynced { self.sync() } else { self.finish(disk, cluster_id) };
         }
         // Slices of a fixed length fell behind large batches, so that a save finally had to wait for the whole rest.
         let slice = (2 * last_batch_len).clamp(PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX);
@@ -59,23 +59,23 @@ impl<F> Spare<F> {
         self.unsynced = true;
         // The first slice may have to replace a torn header.
         if self.filled > 0 && last_batch_len >= LONG_BATCH_LEN {
-            disk.allocate(&self.segment.file, self.filled, to)?;
+            self.segment.file.allocate(self.filled, to)?;
         } else {
-            write_zeros(disk, &self.segment.file, self.filled, to)?;
-            disk.write_behind(&self.segment.file, self.filled, to - self.filled);
+            write_zeros(&*self.segment.file, self.filled, to)?;
+            self.segment.file.write_behind(self.filled, to - self.filled);
         }
         self.filled = to;
         Ok(())
     }
 
-    fn sync<D: Disk<File = F>>(&mut self, disk: &mut D) -> io::Result<()> {
-        disk.sync(&self.segment.file)?;
+    fn sync(&mut self) -> io::Result<()> {
+        self.segment.file.sync()?;
         self.unsynced = false;
         Ok(())
     }
 
     /// Makes it ready for a batch of this length now, and waits as long as necessary.
-    pub(crate) fn make_ready<D: Disk<File = F>>(&mut self, disk: &mut D, cluster_id: ClusterId, batch_len: u64) -> io::Result<()> {
+    pub(crate) fn make_ready(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, batch_len: u64) -> io::Result<()> {
         let needed = (crate::segment::SEGMENT_HEADER_LEN as u64 + batch_len).next_multiple_of(SEGMENT_LEN_MIN);
         if self.segment.size < needed {
             self.segment.size = needed;
@@ -90,27 +90,27 @@ impl<F> Spare<F> {
         }
         if !self.is_filled() {
             self.unsynced = true;
-            write_zeros(disk, &self.segment.file, self.filled, self.segment.size)?;
+            write_zeros(&*self.segment.file, self.filled, self.segment.size)?;
             self.filled = self.segment.size;
         }
         if self.unsynced {
-            self.sync(disk)?;
+            self.sync()?;
         }
         self.finish(disk, cluster_id)
     }
 
     /// Makes this the current segment. The file after it becomes the spare, with the length `spare_len`.
-    pub(crate) fn take(&mut self, spare_len: u64, current: &mut Segment<F>) {
+    pub(crate) fn take(&mut self, spare_len: u64, current: &mut Segment) {
         let following = self.following.take().expect("made ready before");
         let spare = Spare::unfinished(self.segment.name.next(), spare_len, following);
         *current = std::mem::replace(self, spare).segment;
     }
 
     /// Writes the header, then creates the next file.
-    pub(crate) fn finish<D: Disk<File = F>>(&mut self, disk: &mut D, cluster_id: ClusterId) -> io::Result<()> {
+    pub(crate) fn finish(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId) -> io::Result<()> {
         let Segment { name, size, file } = &self.segment;
-        disk.write_at(file, 0, &SegmentHeader { cluster_id, name: *name, size: *size }.encode())?;
-        disk.sync(file)?;
+        file.write_at(0, &SegmentHeader { cluster_id, name: *name, size: *size }.encode())?;
+        file.sync()?;
         let path = name.next().path();
         let following = match disk.create(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&path)?,

@@ -27,21 +27,21 @@ const START_LEN: usize = 12;
 const _: () = assert!(HEAD_LEN + STARTS_MAX * START_LEN <= SLOT_LEN, "all starts fit into a slot");
 
 /// Creates the file with two empty slots, or clears it. Durable once the directory is synced.
-pub(crate) fn create<D: Disk>(disk: &mut D) -> io::Result<()> {
+pub(crate) fn create(disk: &mut dyn Disk) -> io::Result<()> {
     let file = match disk.open(STARTS) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(STARTS)?,
         file => file?,
     };
-    disk.write_at(&file, 0, &[0; 2 * SLOT_LEN])?;
-    disk.sync(&file)
+    file.write_at(0, &[0; 2 * SLOT_LEN])?;
+    file.sync()
 }
 
 /// Adds a start, synced, and returns it with those before it, from `committed` on. If there are `STARTS_MAX`, and so many
 /// starts were never committed, the next ones are not added.
-pub(crate) fn record<D: Disk>(disk: &mut D, committed: Option<Start>, incarnation: Incarnation) -> io::Result<Vec<Start>> {
+pub(crate) fn record(disk: &mut dyn Disk, committed: Option<Start>, incarnation: Incarnation) -> io::Result<Vec<Start>> {
     let file = disk.open(STARTS)?;
     let mut bytes = Vec::new();
-    read_all(disk, &file, 2 * SLOT_LEN as u64, &mut bytes)?;
+    read_all(&*file, 2 * SLOT_LEN as u64, &mut bytes)?;
     let mut starts =
         bytes.chunks(SLOT_LEN).filter_map(decode).max_by_key(|starts| starts.last().map(|start| start.number)).unwrap_or_default();
     if let Some(committed) = committed
@@ -55,8 +55,8 @@ pub(crate) fn record<D: Disk>(disk: &mut D, committed: Option<Start>, incarnatio
     let last = starts.last().copied().max(committed);
     starts.push(Start { number: last.map_or(1, |last| last.number + 1), incarnation });
     let slot = starts.last().map_or(0, |start| u64::from(start.number % 2)) * SLOT_LEN as u64;
-    disk.write_at(&file, slot, &encode(&starts))?;
-    disk.sync(&file)?;
+    file.write_at(slot, &encode(&starts))?;
+    file.sync()?;
     Ok(starts)
 }
 

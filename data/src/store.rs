@@ -11,7 +11,7 @@ use raft::{ClusterId, CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState,
 use crate::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::cache::Cache;
 use crate::checksum::Seed;
-use crate::disk::{Disk, SyncStatus};
+use crate::disk::{Disk, File, SyncStatus};
 use crate::error::{OpenError, StoreError};
 use crate::garbage::Garbage;
 use crate::identity::Identity;
@@ -52,23 +52,23 @@ pub enum SaveStatus {
 
 /// The log of a running node. After any error all later calls fail, and the process must stop.
 #[derive(Debug)]
-pub struct Store<D: Disk> {
-    disk: D,
+pub struct Store {
+    disk: Box<dyn Disk>,
     cluster_id: ClusterId,
     segment_len: u64,
-    current: Segment<D::File>,
+    current: Segment,
     /// Offset of the next batch in the current segment.
     used: u64,
     /// Including the header.
     last_batch_len: u64,
-    spare: Spare<D::File>,
+    spare: Spare,
     /// The first segment that was not deleted.
     oldest: SegmentName,
-    snapshots: Snapshots<D::File>,
+    snapshots: Snapshots,
     /// A large file that is being freed.
-    garbage: Option<Garbage<D::File>>,
+    garbage: Option<Garbage>,
     /// The older segment that was read last.
-    reader: Option<(SegmentName, D::File)>,
+    reader: Option<(SegmentName, Box<dyn File>)>,
     base: EntryId,
     /// Places of the written entries, from the one after `base` on.
     places: VecDeque<Place>,
@@ -103,9 +103,9 @@ struct DeferredSave {
     restaged: Option<Index>,
 }
 
-impl<D: Disk> Store<D> {
+impl Store {
     /// Opens a log created by `init`: reads all of it, repairs its end after a crash, and makes that durable.
-    pub fn open(mut disk: D, identity: &Identity, options: Options) -> Result<(Store<D>, Recovered), OpenError> {
+    pub fn open(mut disk: impl Disk + 'static, identity: &Identity, options: Options) -> Result<(Store, Recovered), OpenError> {
         let cluster_id = identity.cluster_id;
         let segment_len = segment_len(options.max_log_bytes.unwrap_or(LOG_BYTES_DEFAULT));
         let Recovery { mut recovered, places, sealed, oldest, current, used, spare, snapshots, holds_snapshot, mut coverage } =
@@ -118,7 +118,7 @@ impl<D: Disk> Store<D> {
             terms.push(entry.index, entry.term);
         }
         let mut store = Store {
-            disk,
+            disk: Box::new(disk),
             cluster_id,
             segment_len,
             current,
@@ -160,7 +160,7 @@ impl<D: Disk> Store<D> {
 
     /// Records this start of the process, and returns the last ones. `committed`: the newest that the log names.
     pub fn record_start(&mut self, committed: Option<Start>, incarnation: Incarnation) -> Result<Vec<Start>, StoreError> {
-        starts::record(&mut self.disk, committed, incarnation).map_err(|source| StoreError::Io {
+        starts::record(&mut *self.disk, committed, incarnation).map_err(|source| StoreError::Io {
             what: "recording this start",
             file: "starts".to_owned(),
             source,
@@ -288,7 +288,7 @@ impl<D: Disk> Store<D> {
         self.poison_on_error(|store| {
             assert!(store.pending.is_none() && store.waiting.is_none(), "a seal while a save is under way");
             store.put_batch(&fields, 0)?;
-            store.disk.sync(&store.current.file).map_err(io_error(store.current.name, "sync"))
+            store.current.file.sync().map_err(io_error(store.current.name, "sync"))
         })?;
         self.sealed = true;
         Ok(())
@@ -308,7 +308,7 @@ impl<D: Disk> Store<D> {
         }
         self.poison_on_error(|store| {
             let name = store.spare.segment.name;
-            match store.spare.prepare_slice(&mut store.disk, store.cluster_id, store.last_batch_len) {
+            match store.spare.prepare_slice(&mut *store.disk, store.cluster_id, store.last_batch_len) {
                 Err(error) if is_no_space(&error) => store.no_space = true,
                 other => {
                     other.map_err(io_error(name, "preparing"))?;
@@ -409,7 +409,7 @@ impl<D: Disk> Store<D> {
     fn write_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<SyncStatus, StoreError> {
         assert!(self.pending.is_none(), "a save while another is under way");
         self.put_batch(fields, entry_count)?;
-        let status = self.disk.start_sync(&self.current.file).map_err(io_error(self.current.name, "sync"))?;
+        let status = self.current.file.start_sync().map_err(io_error(self.current.name, "sync"))?;
         if status == SyncStatus::Pending && self.used == SEGMENT_HEADER_LEN as u64 + self.last_batch_len {
             self.coverage.mark("the first batch of a segment is not durable yet");
         }
@@ -441,7 +441,7 @@ impl<D: Disk> Store<D> {
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let entries = source.range(fields.first_index, last_index).expect("they were staged, and are not saved yet");
         let (header, padding) = batch::header_and_padding(&seed, fields, count, entries);
-        self.disk.write_parts_at(file, self.used, &[&header, entries, padding]).map_err(io_error(name, "write"))?;
+        file.write_parts_at(self.used, &[&header, entries, padding]).map_err(io_error(name, "write"))?;
 
         if fields.kind == BatchKind::Base {
             self.reset_log(EntryId { index: fields.first_index.prev(), term: fields.last_entry_term });
@@ -479,7 +479,7 @@ impl<D: Disk> Store<D> {
                 return Ok(true);
             }
             let name = store.spare.segment.name;
-            match store.spare.make_ready(&mut store.disk, store.cluster_id, batch_len) {
+            match store.spare.make_ready(&mut *store.disk, store.cluster_id, batch_len) {
                 Err(error) if is_no_space(&error) => {
                     store.no_space = true;
                     Ok(false)
@@ -492,7 +492,7 @@ impl<D: Disk> Store<D> {
     /// Switches to the next segment.
     fn roll(&mut self, batch_len: u64) -> Result<(), StoreError> {
         let name = self.spare.segment.name;
-        self.spare.make_ready(&mut self.disk, self.cluster_id, batch_len).map_err(io_error(name, "preparing"))?;
+        self.spare.make_ready(&mut *self.disk, self.cluster_id, batch_len).map_err(io_error(name, "preparing"))?;
         let spare_len = next_segment_len(self.segment_len, self.spare.segment.size);
         self.spare.take(spare_len, &mut self.current);
         self.used = SEGMENT_HEADER_LEN as u64;
@@ -529,13 +529,13 @@ impl<D: Disk> Store<D> {
         let (segment, offset) = (places[0].segment(), places[0].offset());
         let io = io_error(segment, "read");
         let read = if segment == self.current.name {
-            self.disk.read_at(&self.current.file, offset, &mut bytes)
+            self.current.file.read_at(offset, &mut bytes)
         } else {
             let file = match self.reader.take() {
                 Some((name, file)) if name == segment => file,
                 _ => self.disk.open(&segment.path()).map_err(&io)?,
             };
-            let read = self.disk.read_at(&file, offset, &mut bytes);
+            let read = file.read_at(offset, &mut bytes);
             self.reader = Some((segment, file));
             read
         };
@@ -550,7 +550,7 @@ impl<D: Disk> Store<D> {
     }
 
     /// Fails if any earlier call has failed.
-    fn poison_on_error<T>(&mut self, act: impl FnOnce(&mut Store<D>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn poison_on_error<T>(&mut self, act: impl FnOnce(&mut Store) -> Result<T, StoreError>) -> Result<T, StoreError> {
         if self.poisoned {
             return Err(StoreError::Poisoned);
         }

@@ -1,7 +1,7 @@
 //! Carries out what raft has ready: sends to peers, saves to disk, applies, replies to clients, in the one safe order. All effects of a node are
 //! here; the server and the simulator run the same code.
 
-use data::{Disk, SaveStatus};
+use data::SaveStatus;
 use raft::{Index, Message, ReadId};
 use wire::peer::PeerFrame;
 
@@ -13,7 +13,7 @@ use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
 use crate::state::Applied;
 
-impl<D: Disk> Node<D> {
+impl Node {
     /// Whether `drive` has something to do.
     pub fn has_work(&self) -> bool {
         let Node { state, replica, requests, .. } = self;

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use data::Disk;
 use prometheus_client::encoding::{EncodeCounterValue, EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -92,7 +91,7 @@ impl EncodeMetric for Histogram {
     }
 }
 
-impl<D: Disk> Node<D> {
+impl Node {
     /// Adds everything that the node itself knows.
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
         let Node { state, replica, requests, counters, .. } = self;

@@ -27,8 +27,8 @@ pub struct Survivor {
 impl Survivor {
     /// Reads the directory of a stopped node. All entries count as committed: the lost members may have acknowledged them. `applied` is called after each
     /// entry that is not in its snapshot.
-    pub fn read<D: Disk>(
-        disk: D,
+    pub fn read(
+        disk: impl Disk + 'static,
         identity: &Identity,
         bounds: Bounds,
         level_max: u16,
@@ -68,7 +68,7 @@ impl Survivor {
     }
 
     /// Replaces everything in the directory. `new` names one member, this one. Returns the last entry that the new cluster has.
-    pub fn found_cluster<D: Disk>(self, disk: &mut D, new: &Identity) -> Result<EntryId, InitError> {
+    pub fn found_cluster(self, disk: &mut dyn Disk, new: &Identity) -> Result<EntryId, InitError> {
         let Survivor { mut state, hard_state } = self;
         state.members = only_member(&state.members, new);
         let (position, mut image) = (state.position, ImageEncoder::begin(&mut state));

@@ -1,7 +1,7 @@
 //! The whole node: the replicated state, the replica that agrees with others on the log, and the pending requests. Inputs are methods; `drive` sends,
 //! saves and replies. It has no socket and no clock: the caller passes monotonic time.
 
-use data::{Disk, Recovered, SnapshotInfo, Store};
+use data::{Recovered, SnapshotInfo, Store};
 use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::command::{ClusterLevel, Member};
 use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
@@ -18,9 +18,9 @@ use crate::state::image::Loading;
 use crate::state::members::membership_of;
 use crate::state::{State, payload};
 
-pub struct Node<D: Disk> {
+pub struct Node {
     pub(crate) state: State,
-    pub(crate) replica: Replica<D>,
+    pub(crate) replica: Replica,
     pub(crate) requests: Requests,
     /// The term in which this node leads, as its clients know it.
     leading: Option<Term>,
@@ -41,9 +41,9 @@ struct Report {
     committed_conflict: Option<Index>,
 }
 
-impl<D: Disk> Node<D> {
+impl Node {
     /// Starts from what `Store::open` returned. The first turn applies the entries known to be committed.
-    pub fn new(config: NodeConfig, recovered: Recovered, mut store: Store<D>, now_us: u64) -> Result<Node<D>, NodeError> {
+    pub fn new(config: NodeConfig, recovered: Recovered, mut store: Store, now_us: u64) -> Result<Node, NodeError> {
         let mut state = load(&mut store, &recovered, config.bounds, config.level_max)?;
         let applied = state.last_applied().index;
         let mut memberships = Vec::new();
@@ -310,7 +310,7 @@ impl<D: Disk> Node<D> {
         &self.state
     }
 
-    pub fn store(&self) -> &Store<D> {
+    pub fn store(&self) -> &Store {
         &self.replica.store
     }
 
@@ -321,7 +321,7 @@ impl<D: Disk> Node<D> {
 }
 
 /// Loads the state from the node's own snapshot, if there is one.
-pub(crate) fn load<D: Disk>(store: &mut Store<D>, recovered: &Recovered, bounds: Bounds, level_max: u16) -> Result<State, NodeError> {
+pub(crate) fn load(store: &mut Store, recovered: &Recovered, bounds: Bounds, level_max: u16) -> Result<State, NodeError> {
     let Some(SnapshotInfo { meta, .. }) = recovered.snapshot else { return Ok(State::default().bounded(bounds)) };
     let mut loading = Loading::new(level_max);
     let mut loaded = Ok(());

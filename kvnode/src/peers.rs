@@ -4,7 +4,6 @@
 #[cfg(test)]
 mod hostile; // tests with frames that no correct member sends
 
-use data::Disk;
 use raft::{Message, NodeId};
 use wire::hello::{Purpose, Refused, RefusedReason};
 use wire::peer::PeerFrame;
@@ -14,7 +13,7 @@ use crate::limits::TERM_JUMP_MAX;
 use crate::node::Node;
 use crate::replica::announcements::Location;
 
-impl<D: Disk> Node<D> {
+impl Node {
     /// Handles a frame from a greeted peer, which had been received at `now_us`. `Err`: close the connection, and send the refusal.
     pub fn peer_frame(&mut self, from: NodeId, frame: PeerFrame<'_>, now_us: u64) -> Result<(), Refused> {
         self.replica.clock.read(now_us);

@@ -12,7 +12,7 @@ pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 mod send_snapshot; // sending a snapshot to a peer
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
 
-use data::{Disk, Recovered, Store, StoreError};
+use data::{Recovered, Store, StoreError};
 use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft};
 
 use crate::limits;
@@ -34,10 +34,10 @@ use incoming_snapshot::SnapshotReceiver;
 use own_snapshot::OwnSnapshot;
 use send_snapshot::SnapshotSender;
 
-pub(crate) struct Replica<D: Disk> {
+pub(crate) struct Replica {
     pub(crate) config: NodeConfig,
     pub(crate) raft: Raft,
-    pub(crate) store: Store<D>,
+    pub(crate) store: Store,
     pub(crate) clock: ClusterClock,
     pub(crate) announcements: Announcements,
     pub(crate) digests: Digests,
@@ -64,9 +64,9 @@ pub(crate) struct Replica<D: Disk> {
     pub(crate) coverage: CoverageMarks,
 }
 
-impl<D: Disk> Replica<D> {
+impl Replica {
     /// `state` is the state in the node's snapshot.
-    pub(crate) fn new(config: NodeConfig, recovered: Recovered, store: Store<D>, state: &State, now_us: u64) -> Replica<D> {
+    pub(crate) fn new(config: NodeConfig, recovered: Recovered, store: Store, state: &State, now_us: u64) -> Replica {
         let snapshot = state.position;
         let raft = Raft::new(
             raft::Config {

@@ -17,7 +17,6 @@ pub(crate) mod staleness; // how old a stale read may be
 mod watches; // watches that wait for a change
 pub(crate) mod writes; // pending writes
 
-use data::Disk;
 use raft::{ClusterId, Index, ProposeError, ReadError, ReadId};
 use wire::command::{Command, Op};
 use wire::hello::{Refused, Welcome};
@@ -38,7 +37,7 @@ use identities::Credentials;
 use reads::{Range, ReadQuery, WaitingRead};
 use request_id::{AddressedReply, ClientId, RequestId, RequestKind};
 
-impl<D: Disk> Node<D> {
+impl Node {
     /// A client has greeted. It may name the cluster that it expects.
     pub fn client_greeted(
         &mut self,

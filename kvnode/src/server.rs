@@ -37,7 +37,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crate::{Event, Node, NodeError};
-use data::{RealDisk, StoreError};
+use data::StoreError;
 use mio::event::Event as Readiness;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
@@ -79,7 +79,7 @@ const SIGNALS: Token = Token(3);
 const RESOLVER: Token = Token(4);
 
 pub(crate) struct Parts {
-    pub(crate) node: Node<RealDisk>,
+    pub(crate) node: Node,
     pub(crate) cluster_id: ClusterId,
     /// That for clients, that for peers, and perhaps one for HTTP.
     pub(crate) listeners: Vec<Listener>,
@@ -109,7 +109,7 @@ pub(crate) struct Parts {
 /// A node with its sockets and its disk.
 pub(crate) struct Server {
     poll: Poll,
-    node: Node<RealDisk>,
+    node: Node,
     network: Network,
     links: Links,
     /// Their places are their tokens.

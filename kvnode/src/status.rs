@@ -1,12 +1,11 @@
 //! The reply to a status request.
 
-use data::Disk;
 use wire::command::MemberRole;
 use wire::status::{MemberStatus, NodeSetup, NodeStatus, RoleName};
 
 use crate::node::Node;
 
-impl<D: Disk> Node<D> {
+impl Node {
     pub fn status(&self) -> NodeStatus {
         let Node { state, replica, counters, certificate_until_s, .. } = self;
         let (config, raft, store) = (&replica.config, &replica.raft, &replica.store);

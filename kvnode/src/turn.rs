@@ -1,16 +1,13 @@
 //! One turn of the event loop: the order of inputs, ticks and effects. The server and the simulator both run it.
 
-use data::Disk;
-
 use crate::error::NodeError;
 use crate::node::Node;
 
 /// What surrounds a node during a turn: sockets and a clock in the server, events in the simulator.
 pub trait Environment {
-    type Disk: Disk;
     type Error: From<NodeError>;
 
-    fn node(&mut self) -> &mut Node<Self::Disk>;
+    fn node(&mut self) -> &mut Node;
     /// Monotonic time.
     fn now_us(&self) -> u64;
     /// Ticks that have passed since the last call.

@@ -38,7 +38,7 @@ impl Outbox for Replies {
 type Needs = Vec<(Role, Vec<u8>)>;
 
 struct World {
-    node: Node<FakeDisk>,
+    node: Node,
     now_us: u64,
     last_request: u64,
     /// The roles of the user.

@@ -15,7 +15,7 @@ const TICK_US: u64 = 10_000;
 struct Alone {
     identity: Identity,
     disk: FakeDisk,
-    running: Node<FakeDisk>,
+    running: Node,
     /// Counts its processes.
     incarnation: u64,
     now_us: u64,
@@ -140,7 +140,7 @@ impl Alone {
     }
 }
 
-fn start(identity: &Identity, disk: &FakeDisk, incarnation: u64, now_us: u64) -> Node<FakeDisk> {
+fn start(identity: &Identity, disk: &FakeDisk, incarnation: u64, now_us: u64) -> Node {
     let options = Options { max_log_bytes: Some(4 << 20), ..Options::default() };
     let (store, recovered) = Store::open(disk.clone(), identity, options).expect("an intact disk");
     let config = NodeConfig {

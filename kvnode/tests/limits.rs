@@ -36,7 +36,7 @@ impl Outbox for Replies {
 
 /// The leader of a cluster of one.
 struct Alone {
-    node: Node<FakeDisk>,
+    node: Node,
     now_us: u64,
     replies: Replies,
 }

@@ -7,23 +7,23 @@ use std::io;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use data::{Disk, FakeDisk, Recovered, SyncStatus};
+use data::{Disk, FakeDisk, File, Recovered, SyncStatus};
 use raft::{CoverageMarks, EntryId, HardState, Index, NodeId, Term};
 
 use crate::failure::must;
 
 /// A running node: the real one, on a simulated disk.
-pub(crate) type Process = kvnode::Node<WatchedDisk>;
+pub(crate) type Process = kvnode::Node;
 
 /// A disk whose writes are recorded; clones are handles on the same disk.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct WatchedDisk {
     disk: FakeDisk,
     watch: Rc<RefCell<Watch>>,
 }
 
 /// A batch, as it was written.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Written {
     pub(crate) first_index: Index,
     /// Of the entry before the first.
@@ -32,7 +32,7 @@ pub(crate) struct Written {
     pub(crate) entries: Vec<(Term, u64)>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 struct Watch {
     /// All that was written.
     log: Log,
@@ -55,7 +55,7 @@ struct Watch {
 }
 
 /// A log as positions and terms.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 struct Log {
     /// The entry before the first.
     base: EntryId,
@@ -63,7 +63,7 @@ struct Log {
     entries: VecDeque<(Term, u64)>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct Batch {
     path: Rc<str>,
     offset: u64,
@@ -76,7 +76,7 @@ struct Batch {
     replaced: Log,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct Snapshot {
     index: Index,
     path: String,
@@ -382,14 +382,14 @@ fn digest(bytes: &[u8]) -> u64 {
 }
 
 /// An open file, and the name that it was opened under.
-pub(crate) struct WatchedFile {
-    file: <FakeDisk as Disk>::File,
+#[derive(Debug)]
+struct WatchedFile {
+    file: Box<dyn File>,
     path: Rc<str>,
+    watch: Rc<RefCell<Watch>>,
 }
 
 impl Disk for WatchedDisk {
-    type File = WatchedFile;
-
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
         self.disk.list(dir)
     }
@@ -398,41 +398,12 @@ impl Disk for WatchedDisk {
         self.disk.make_dir(dir)
     }
 
-    fn create(&mut self, path: &str) -> io::Result<WatchedFile> {
-        Ok(WatchedFile { file: self.disk.create(path)?, path: path.into() })
+    fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(WatchedFile { file: self.disk.create(path)?, path: path.into(), watch: self.watch.clone() }))
     }
 
-    fn open(&mut self, path: &str) -> io::Result<WatchedFile> {
-        Ok(WatchedFile { file: self.disk.open(path)?, path: path.into() })
-    }
-
-    fn read_at(&mut self, file: &WatchedFile, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.disk.read_at(&file.file, offset, buf)
-    }
-
-    fn file_len(&mut self, file: &WatchedFile) -> io::Result<u64> {
-        self.disk.file_len(&file.file)
-    }
-
-    fn write_at(&mut self, file: &WatchedFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.disk.write_at(&file.file, offset, bytes)?;
-        // Nothing but batches stands behind the header of a segment.
-        if HEADER_LEN as u64 <= offset && file.path.starts_with("log/") {
-            self.watch.borrow_mut().batch(&file.path, offset, bytes);
-        }
-        Ok(())
-    }
-
-    fn set_len(&mut self, file: &WatchedFile, len: u64) -> io::Result<()> {
-        self.disk.set_len(&file.file, len)
-    }
-
-    fn sync(&mut self, file: &WatchedFile) -> io::Result<()> {
-        self.disk.sync(&file.file)
-    }
-
-    fn start_sync(&mut self, file: &WatchedFile) -> io::Result<SyncStatus> {
-        self.disk.start_sync(&file.file)
+    fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(WatchedFile { file: self.disk.open(path)?, path: path.into(), watch: self.watch.clone() }))
     }
 
     fn sync_finished(&mut self) -> io::Result<bool> {
@@ -441,7 +412,7 @@ impl Disk for WatchedDisk {
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let file = self.disk.open(from)?;
-        let len = self.disk.file_len(&file)?;
+        let len = file.size()?;
         self.settle();
         self.disk.rename(from, to)?;
         self.removed(from);
@@ -465,6 +436,37 @@ impl Disk for WatchedDisk {
 
     fn last_sync_us(&self) -> u64 {
         self.disk.last_sync_us()
+    }
+}
+
+impl File for WatchedFile {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(offset, buf)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, bytes)?;
+        // Nothing but batches stands behind the header of a segment.
+        if HEADER_LEN as u64 <= offset && self.path.starts_with("log/") {
+            self.watch.borrow_mut().batch(&self.path, offset, bytes);
+        }
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    fn start_sync(&self) -> io::Result<SyncStatus> {
+        self.file.start_sync()
     }
 }
 
@@ -492,7 +494,7 @@ mod tests {
 
     use super::*;
 
-    fn save(store: &mut Store<WatchedDisk>, first: u64, term: u64) {
+    fn save(store: &mut Store, first: u64, term: u64) {
         let header = EntryHeader { term: Term(term), time_ms: 0, payload_len: 1, kind: EntryKind::Command };
         let meta = |index| EntryMeta { index: Index(index), term: Term(term), payload_len: 1, kind: EntryKind::Command };
         let entries: Vec<EntryMeta> = (first..first + 2).map(meta).collect();

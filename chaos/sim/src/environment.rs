@@ -81,7 +81,6 @@ impl Simulated<'_, '_> {
 }
 
 impl Environment for Simulated<'_, '_> {
-    type Disk = WatchedDisk;
     type Error = NodeError;
 
     fn node(&mut self) -> &mut Process {

@@ -13,7 +13,6 @@
 use raft::{EntryId, HardState, Index};
 
 use crate::batch::{self, BatchFields};
-use crate::disk::Disk;
 use crate::error::{OpenError, StoreError};
 use crate::garbage::Garbage;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS};
@@ -23,30 +22,30 @@ use crate::snapshots;
 use crate::store::{HARD_STATE_LEN, Store, io_error};
 use crate::terms::Terms;
 
-impl<D: Disk> Store<D> {
+impl Store {
     /// Starts a snapshot of the state after `meta.last`. That entry is applied, and not older than the newest snapshot. Only one can be taken at a
     /// time.
     pub fn begin_snapshot(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
         assert!(self.holds(meta.last), "a snapshot of {}, which the log does not hold: it would take the log's place", meta.last);
-        self.poison_on_error(|store| store.snapshots.begin(&mut store.disk, meta))
+        self.poison_on_error(|store| store.snapshots.begin(&mut *store.disk, meta))
     }
 
     /// Writes a slice of the content without waiting for the disk. Does nothing if the snapshot was aborted: see `snapshot_in_progress`.
     pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write(&mut store.disk, content))
+        self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content))
     }
 
     /// Writes the rest, syncs it, and makes the snapshot the newest, durably. `trim_slice` deletes older ones. `None`: it was aborted because the
     /// disk is full.
     pub fn finish_snapshot(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
-        let finished = self.poison_on_error(|store| store.snapshots.finish(&mut store.disk))?;
+        let finished = self.poison_on_error(|store| store.snapshots.finish(&mut *store.disk))?;
         self.count_below_snapshot();
         Ok(finished)
     }
 
     /// Aborts the snapshot that is being taken, if there is one.
     pub fn abort_snapshot(&mut self) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.abort(&mut store.disk))
+        self.poison_on_error(|store| store.snapshots.abort(&mut *store.disk))
     }
 
     /// Whether a snapshot is being taken. A full disk aborts it, without an error.
@@ -66,7 +65,7 @@ impl<D: Disk> Store<D> {
     /// Appends at most `len_max` bytes of a complete snapshot's file to `out`, from `offset` on; none after its end. Returns the length of the file.
     /// `None`: this snapshot does not exist (any more).
     pub fn read_snapshot(&mut self, last: EntryId, offset: u64, len_max: usize, out: &mut Vec<u8>) -> Result<Option<u64>, StoreError> {
-        self.poison_on_error(|store| store.snapshots.read(&mut store.disk, last, offset, len_max, out))
+        self.poison_on_error(|store| store.snapshots.read(&mut *store.disk, last, offset, len_max, out))
     }
 
     /// Keeps this snapshot even if a newer one is taken. `None`: keeps none.
@@ -76,12 +75,12 @@ impl<D: Disk> Store<D> {
 
     /// Starts to receive a snapshot from a peer. Aborts an earlier one.
     pub fn begin_incoming(&mut self, last: EntryId) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.begin_incoming(&mut store.disk, last))
+        self.poison_on_error(|store| store.snapshots.begin_incoming(&mut *store.disk, last))
     }
 
     /// Appends the next bytes of the file. Does nothing if the snapshot was aborted: see `incoming_len`.
     pub fn write_incoming(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write_incoming(&mut store.disk, bytes))
+        self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes))
     }
 
     /// The snapshot that is being received, and its length so far, from which to resume. `None` also if a full disk has aborted it.
@@ -91,7 +90,7 @@ impl<D: Disk> Store<D> {
 
     /// Aborts the snapshot that is being received, if there is one.
     pub fn abort_incoming(&mut self) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.abort_incoming(&mut store.disk))
+        self.poison_on_error(|store| store.snapshots.abort_incoming(&mut *store.disk))
     }
 
     /// Makes the received snapshot the newest, durably. The caller has verified all of it with a `SnapshotDecoder`. If the log does not have its last
@@ -100,9 +99,9 @@ impl<D: Disk> Store<D> {
     pub fn finish_incoming(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         // Make room for the base batch first: once the snapshot has its name, the installation must succeed.
         if !self.make_room(batch::BATCH_HEADER_LEN as u64)? {
-            self.poison_on_error(|store| store.snapshots.abort_incoming_for_space(&mut store.disk))?;
+            self.poison_on_error(|store| store.snapshots.abort_incoming_for_space(&mut *store.disk))?;
         }
-        let finished = self.poison_on_error(|store| store.snapshots.finish_incoming(&mut store.disk))?;
+        let finished = self.poison_on_error(|store| store.snapshots.finish_incoming(&mut *store.disk))?;
         self.count_below_snapshot();
         Ok(finished)
     }
@@ -120,7 +119,7 @@ impl<D: Disk> Store<D> {
         self.poison_on_error(|store| {
             assert!(store.pending.is_none() && store.waiting.is_none(), "an installation while a save is under way");
             store.put_batch(&fields, 0)?;
-            store.disk.sync(&store.current.file).map_err(io_error(store.current.name, "sync"))
+            store.current.file.sync().map_err(io_error(store.current.name, "sync"))
         })?;
         self.hard_state = hard_state;
         self.commit_index = last.index;
@@ -169,7 +168,7 @@ impl<D: Disk> Store<D> {
             if let Some(garbage) = store.garbage.take() {
                 let path = garbage.path().to_owned();
                 store.garbage =
-                    garbage.shorten(&mut store.disk).map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
+                    garbage.shorten(&mut *store.disk).map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
                 return Ok(());
             }
             let path = match store.snapshots.removable() {
@@ -184,7 +183,7 @@ impl<D: Disk> Store<D> {
                     name.path()
                 }
             };
-            let discarded = Garbage::discard(&mut store.disk, &path);
+            let discarded = Garbage::discard(&mut *store.disk, &path);
             store.garbage = discarded.map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
             Ok(())
         })
@@ -228,7 +227,7 @@ impl<D: Disk> Store<D> {
     /// Passes the verified content of the newest snapshot to `each`. Does nothing if there is none.
     pub fn load_snapshot(&mut self, mut each: impl FnMut(&[u8])) -> Result<(), OpenError> {
         let Some(newest) = self.snapshot() else { return Ok(()) };
-        snapshots::load(&mut self.disk, self.cluster_id, newest.meta.last, |_, content| each(content))
+        snapshots::load(&mut *self.disk, self.cluster_id, newest.meta.last, |_, content| each(content))
     }
 
     fn snapshot_index(&self) -> Index {

@@ -76,7 +76,7 @@ pub(crate) fn position(index: u64) -> usize {
 }
 
 /// Opens the log and reads all of it, in three ways that must agree.
-pub(crate) fn open_with(disk: &FakeDisk, options: Options) -> Result<(Store<FakeDisk>, Content), OpenError> {
+pub(crate) fn open_with(disk: &FakeDisk, options: Options) -> Result<(Store, Content), OpenError> {
     let (mut store, recovered) = Store::open(disk.clone(), &identity(), options)?;
     let mut bytes = Vec::new();
     store.read(Index(1), store.last_index(), &mut bytes).expect("what was recovered can be read");
@@ -94,13 +94,13 @@ pub(crate) fn open_with(disk: &FakeDisk, options: Options) -> Result<(Store<Fake
     Ok((store, content))
 }
 
-pub(crate) fn open(disk: &FakeDisk) -> Result<(Store<FakeDisk>, Content), OpenError> {
+pub(crate) fn open(disk: &FakeDisk) -> Result<(Store, Content), OpenError> {
     open_with(disk, SMALL)
 }
 
 /// Stages and saves entries from `first` on.
 pub(crate) fn save(
-    store: &mut Store<FakeDisk>,
+    store: &mut Store,
     hard_state: HardState,
     commit_index: u64,
     first: u64,
@@ -117,7 +117,7 @@ pub(crate) fn save(
 /// A log and its model, side by side.
 pub(crate) struct Log {
     pub(crate) disk: FakeDisk,
-    pub(crate) store: Store<FakeDisk>,
+    pub(crate) store: Store,
     pub(crate) content: Content,
     /// The content after every save so far, oldest first.
     pub(crate) history: Vec<Content>,

@@ -63,7 +63,7 @@ impl RandomRuns {
         self.end_run();
     }
 
-    fn act(&mut self, store: &mut Store<FakeDisk>) -> Result<(), StoreError> {
+    fn act(&mut self, store: &mut Store) -> Result<(), StoreError> {
         match self.rng.u8(..10) {
             0 => store.seal(),
             1..4 => {
@@ -134,7 +134,7 @@ impl RandomRuns {
     }
 
     /// Opens the log, maybe after attempts that were cut short, and compares it with the model.
-    fn recover(&mut self) -> Store<FakeDisk> {
+    fn recover(&mut self) -> Store {
         while self.rng.u8(..3) == 0 {
             self.disk.stop_after(self.rng.u64(..8));
             let attempt = open(&self.disk);
@@ -208,7 +208,7 @@ fn random_crashes_lose_nothing_and_invent_nothing() {
 fn fixed_run(disk: &FakeDisk, acknowledged: &mut Content, under_way: &mut Option<Content>) -> Result<(), StoreError> {
     let Ok((mut store, found)) = open(disk) else { return Err(StoreError::Poisoned) };
     assert_eq!(found, *acknowledged);
-    let mut save = |store: &mut Store<FakeDisk>, hard_state, first, payload_len: usize| {
+    let mut save = |store: &mut Store, hard_state, first, payload_len: usize| {
         let entries: Vec<Vec<u8>> = (0..payload_len.min(1)).map(|_| entry(1, &vec![0x77; payload_len])).collect();
         *under_way = Some(acknowledged.after(hard_state, 1, first, &entries));
         save(store, hard_state, 1, first, &entries)?;
@@ -345,14 +345,14 @@ fn after_a_crash_during_init_the_directory_is_complete_or_init_can_be_repeated()
 fn the_fake_disk_counts_what_is_lost_in_crashes() {
     use data::Disk;
     let mut disk = FakeDisk::new();
-    let file = disk.create("file").and_then(|file| disk.write_at(&file, 0, &[1; 2_000]).map(|()| file)).expect("it is healthy");
-    disk.sync(&file).and_then(|()| disk.sync_dir("")).expect("it is healthy");
+    let file = disk.create("file").and_then(|file| file.write_at(0, &[1; 2_000]).map(|()| file)).expect("it is healthy");
+    file.sync().and_then(|()| disk.sync_dir("")).expect("it is healthy");
     disk.crash_losing_all();
     assert_eq!(disk.lost_sectors(), 0, "all was synced");
     let rewrite = |disk: &mut FakeDisk| {
         let file = disk.open("file").expect("it is there");
         // The first sector as it was, the second and the third not.
-        disk.write_at(&file, 0, &[1; 512]).and_then(|()| disk.write_at(&file, 600, &[2; 600])).expect("it is healthy");
+        file.write_at(0, &[1; 512]).and_then(|()| file.write_at(600, &[2; 600])).expect("it is healthy");
     };
     rewrite(&mut disk);
     disk.kill();
@@ -362,7 +362,7 @@ fn the_fake_disk_counts_what_is_lost_in_crashes() {
     rewrite(&mut disk);
     let file = disk.open("file").expect("it is there");
     disk.fail_sync_after(0);
-    disk.sync(&file).expect_err("as it was told");
+    file.sync().expect_err("as it was told");
     disk.crash_losing_all();
     assert_eq!(disk.lost_sectors(), 4, "a failed sync saves nothing");
 }

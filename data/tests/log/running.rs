@@ -177,7 +177,7 @@ fn full() -> (Log, Vec<u8>) {
 }
 
 /// As the loop does it, as long as it gets on.
-fn prepare(store: &mut Store<FakeDisk>) {
+fn prepare(store: &mut Store) {
     for _ in 0..100 {
         if store.needs_prepare() {
             store.prepare_slice().expect("a full disk is no failure");
@@ -295,7 +295,7 @@ fn a_pending_sync_fails_with_the_error_that_ended_it() {
         let mut disk = FakeDisk::new();
         let file = disk.create("file").expect("it is healthy");
         disk.hold_syncs(true);
-        assert_eq!(disk.start_sync(&file).expect("it is healthy"), SyncStatus::Pending);
+        assert_eq!(file.start_sync().expect("it is healthy"), SyncStatus::Pending);
         fault(&disk);
         disk.finish_sync();
         let error = disk.sync_finished().expect_err("it was told to fail");
@@ -376,7 +376,7 @@ fn the_log_works_on_a_real_disk() {
 fn a_fake_disk_can_keep_names_without_content_and_can_be_full() {
     let mut disk = FakeDisk::new();
     let file = disk.create("new").expect("it is healthy");
-    disk.write_at(&file, 0, b"bytes").expect("it is healthy");
+    file.write_at(0, b"bytes").expect("it is healthy");
     disk.rename("new", "named").expect("it is healthy");
     let lost = disk.fork();
     lost.crash_losing_all();
@@ -386,13 +386,13 @@ fn a_fake_disk_can_keep_names_without_content_and_can_be_full() {
 
     let file = disk.open("named").expect("it is there");
     disk.full_after(1);
-    disk.write_at(&file, 0, b"one").expect("not yet");
-    let full = disk.write_at(&file, 3, b"two").map_err(|error| error.kind());
+    file.write_at(0, b"one").expect("not yet");
+    let full = file.write_at(3, b"two").map_err(|error| error.kind());
     assert_eq!(full, Err(std::io::ErrorKind::StorageFull));
-    disk.write_at(&file, 3, b"three").expect("not any more");
+    file.write_at(3, b"three").expect("not any more");
     assert_eq!((disk.content("named"), disk.used()), (Some(b"onethree".to_vec()), 8));
     // What has no name takes no room, and no crash brings it back.
-    disk.sync(&file).expect("it is healthy");
+    file.sync().expect("it is healthy");
     disk.sync_dir("").expect("it is healthy");
     disk.remove("named").expect("it is healthy");
     assert_eq!(disk.used(), 0);

@@ -158,7 +158,7 @@ impl Known {
     }
 
     /// Opens the disk, which must be one of the things that it may be, and settles on it.
-    pub(crate) fn open(&mut self, disk: &FakeDisk) -> Result<Store<FakeDisk>, OpenError> {
+    pub(crate) fn open(&mut self, disk: &FakeDisk) -> Result<Store, OpenError> {
         let (mut store, recovered) = Store::open(disk.clone(), &identity(), SMALL)?;
         let mut entries = Vec::new();
         let mut bytes = Vec::new();
@@ -199,7 +199,7 @@ impl Known {
     }
 
     /// What a running store says of itself.
-    pub(crate) fn check(&self, store: &Store<FakeDisk>) {
+    pub(crate) fn check(&self, store: &Store) {
         let model = &self.acknowledged;
         let len = |index: u64| model.entries.get(&index).map_or(0, |entry| entry.len() as u64);
         let (covered, last) = (model.covered(), model.last_index());
@@ -220,7 +220,7 @@ impl Known {
 
 /// A running node, of which everything is known.
 pub(crate) struct Node<'a> {
-    pub(crate) store: Store<FakeDisk>,
+    pub(crate) store: Store,
     pub(crate) known: &'a mut Known,
     /// The rest of the content of the snapshot that is being taken.
     pub(crate) untaken: Option<(EntryId, Vec<u8>)>,
@@ -244,7 +244,7 @@ impl<'a> Node<'a> {
     fn change<T>(
         &mut self,
         change: Change,
-        act: impl FnOnce(&mut Store<FakeDisk>) -> Result<Option<T>, StoreError>,
+        act: impl FnOnce(&mut Store) -> Result<Option<T>, StoreError>,
     ) -> Result<Option<T>, StoreError> {
         self.known.under_way.push(change);
         let done = act(&mut self.store)?;

@@ -1,7 +1,7 @@
 //! Snapshots as a node uses them: taken in slices, sent, received, installed; and the log that shrinks behind them.
 
 use data::fake::FakeDisk;
-use data::{Disk, OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, snapshot_path};
+use data::{OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, snapshot_path};
 use raft::{EntryHeader, EntryId, HardState, Index, Save, SaveToken, Term};
 
 use crate::common::{Log, SMALL, entry, identity, open, save, segments_in_use, vote};
@@ -16,7 +16,7 @@ pub(crate) fn content(len: usize) -> Vec<u8> {
 }
 
 /// Takes a snapshot of `content` that ends with `last`.
-pub(crate) fn take<D: Disk>(store: &mut Store<D>, last: EntryId, content: &[u8]) -> SnapshotInfo {
+pub(crate) fn take(store: &mut Store, last: EntryId, content: &[u8]) -> SnapshotInfo {
     store.begin_snapshot(SnapshotMeta { last, time_ms: last.index.0 * 10 }).expect("the disk is healthy");
     for slice in content.chunks(100_000) {
         store.write_snapshot(slice).expect("the disk is healthy");
@@ -25,14 +25,14 @@ pub(crate) fn take<D: Disk>(store: &mut Store<D>, last: EntryId, content: &[u8])
 }
 
 /// All content of the newest snapshot.
-pub(crate) fn loaded<D: Disk>(store: &mut Store<D>) -> Vec<u8> {
+pub(crate) fn loaded(store: &mut Store) -> Vec<u8> {
     let mut content = Vec::new();
     store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("it is whole");
     content
 }
 
 /// Sends the newest snapshot of one node to another, in pieces of `piece_len`, verified on the way.
-pub(crate) fn transfer<D: Disk>(from: &mut Store<impl Disk>, to: &mut Store<D>, piece_len: usize) -> SnapshotInfo {
+pub(crate) fn transfer(from: &mut Store, to: &mut Store, piece_len: usize) -> SnapshotInfo {
     let last = from.snapshot().expect("there is one").meta.last;
     to.begin_incoming(last).expect("the disk is healthy");
     let mut decoder = SnapshotDecoder::new(identity().cluster_id);
@@ -178,7 +178,7 @@ fn a_snapshot_is_not_deleted_while_it_is_pinned_for_sending() {
     log.store.pin_snapshot(Some(id(3, 1)));
     take(&mut log.store, id(5, 1), b"later");
     take(&mut log.store, id(7, 1), b"later still");
-    let trim = |store: &mut Store<FakeDisk>| {
+    let trim = |store: &mut Store| {
         while store.needs_trim() {
             store.trim_slice().expect("the disk is healthy");
         }
@@ -223,7 +223,7 @@ fn a_received_snapshot_is_refused_if_it_is_not_the_announced_one_or_not_newer() 
     let mut bytes = Vec::new();
     leader.store.read_snapshot(id(7, 1), 0, 1000, &mut bytes).expect("the disk is healthy");
     let mut follower = Log::new();
-    let receive = |store: &mut Store<FakeDisk>, last, bytes: &[u8]| {
+    let receive = |store: &mut Store, last, bytes: &[u8]| {
         store.begin_incoming(last).expect("the disk is healthy");
         store.write_incoming(bytes).expect("the disk is healthy");
         store.finish_incoming().expect("it is no failure")
@@ -451,7 +451,7 @@ fn snapshots_work_on_a_real_disk() {
 }
 
 /// So many entries of this term.
-fn append(store: &mut Store<RealDisk>, hard_state: HardState, count: u64) {
+fn append(store: &mut Store, hard_state: HardState, count: u64) {
     for _ in 0..count {
         let (index, entry) = (store.last_index().next(), entry(hard_state.term.0, &[0x5a; 900]));
         let meta = EntryHeader::decode(&entry).expect("whole").meta(index);

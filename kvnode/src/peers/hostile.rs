@@ -12,7 +12,7 @@ const INCARNATION: Incarnation = Incarnation(11);
 
 /// n1 of three members. The others have greeted it; the test sends frames in their names.
 struct Member {
-    node: Node<FakeDisk>,
+    node: Node,
     disk: FakeDisk,
     now_us: u64,
 }

@@ -8,13 +8,11 @@
 //! more than that, they have room, and the leader steps down at once. Otherwise their saves may be waiting too. Then no vote could be saved anywhere,
 //! and the cluster would have no leader at all.
 
-use data::Disk;
-
 use crate::event::Event;
 use crate::limits::{ELECTION_ROOM_BYTES, STEP_DOWN_EVERY_US};
 use crate::replica::Replica;
 
-impl<D: Disk> Replica<D> {
+impl Replica {
     /// Tells raft and the log whether the disk is full. Returns true if this node has stepped down.
     pub(crate) fn check_disk_space(&mut self) -> bool {
         let disk_full = self.store.no_space();

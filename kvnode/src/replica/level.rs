@@ -1,14 +1,13 @@
 //! The level of the cluster: what all members may use. The leader raises it when every member supports the next one, unless an operator has pinned it to keep
 //! the way back open. See `wire::LEVEL_MAX`.
 
-use data::Disk;
 use raft::{EntryId, ProposeError};
 use wire::command::{ClusterLevel, Command};
 
 use crate::replica::Replica;
 use crate::state::State;
 
-impl<D: Disk> Replica<D> {
+impl Replica {
     /// Whether this leader is about to raise the level.
     pub(crate) fn may_raise_level(&self, state: &State) -> bool {
         let next = state.level.level + 1;

@@ -4,7 +4,7 @@
 //! the old state answers stale reads. After the last one the file gets its name, one synced batch makes the log start after the snapshot, and only
 //! then raft is told and the new state replaces the old one. An interrupted transfer continues from any leader that offers the same snapshot.
 
-use data::{Disk, StoreError};
+use data::StoreError;
 use raft::HardState;
 use wire::peer::PeerFrame;
 
@@ -15,7 +15,7 @@ use crate::replica::Replica;
 use crate::replica::incoming_snapshot::IncomingSnapshot;
 use crate::state::State;
 
-impl<D: Disk> Replica<D> {
+impl Replica {
     /// Starts a transfer, processes the next chunk, requests more. Returns true if a complete snapshot has replaced `state`.
     pub(crate) fn receive_snapshot(&mut self, state: &mut State, outbox: &mut impl Outbox) -> Result<bool, StoreError> {
         let now_us = self.clock.now_us;

@@ -3,7 +3,7 @@
 //! This never blocks the node: each tick writes one slice. If the log reaches twice its limit before the snapshot is done, each save also writes a
 //! slice; at four times the limit the leader refuses writes.
 
-use data::{Disk, StoreError};
+use data::StoreError;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
@@ -14,7 +14,7 @@ use crate::replica::Replica;
 use crate::state::State;
 use crate::state::image::{ImageEncoder, SliceStatus};
 
-impl<D: Disk> Replica<D> {
+impl Replica {
     /// Whether the log is too long to accept writes.
     pub(crate) fn log_is_full(&self) -> bool {
         let limit = self.config.max_log_bytes.limit(self.store.snapshot());

@@ -1,7 +1,6 @@
 //! Access control. A write is checked when it is proposed, a read when it is answered, with the roles at that time. Applying an entry checks nothing:
 //! its writer may have lost a role since.
 
-use data::Disk;
 use raft::EntryId;
 use wire::command::Command;
 use wire::{BusyReason, LeaseId, LeaseOp, NewLease, Op, Refused, RefusedReason, Reply, Role, TokenHash, User, UserOp, Written};
@@ -41,7 +40,7 @@ fn need_range(user: &User, range: &Range) -> Check {
     if is_allowed { Ok(()) } else { Err(Missing::Role(Role::Read, range.from.to_vec())) }
 }
 
-impl<D: Disk> Node<D> {
+impl Node {
     /// A client has connected, or sends the next request over HTTP. `Err`: no user has its token.
     pub fn identify(&mut self, client: ClientId, credentials: Credentials) -> Result<(), Refused> {
         let Credentials { certificate, token, from } = credentials;

@@ -1,6 +1,5 @@
 //! Requests for the cluster itself: changes of the membership, and the transfer of leadership.
 
-use data::Disk;
 use raft::{Index, MembershipError, NodeId, ProposeError, TransferError};
 use wire::command::{ClusterLevel, LEVEL_MAX};
 use wire::{BusyReason, MemberChange, Reply};
@@ -29,7 +28,7 @@ fn transfer(to: Option<&str>) -> Operation {
     Operation { name: "transfer-leader", key: None, what: to.map(str::to_owned) }
 }
 
-impl<D: Disk> Node<D> {
+impl Node {
     pub(super) fn change_members(&mut self, request: RequestId, tried_after: Option<Index>, change: MemberChange) -> Option<Reply> {
         if let Some(denied) = self.deny_operator(request.client, || operation(&change)) {
             return Some(denied);

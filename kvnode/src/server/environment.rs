@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use data::RealDisk;
 use mio::Events;
 use nix::sys::signal::Signal;
 
@@ -52,10 +51,9 @@ impl<'a> Sockets<'a> {
 }
 
 impl Environment for Sockets<'_> {
-    type Disk = RealDisk;
     type Error = Failure;
 
-    fn node(&mut self) -> &mut Node<RealDisk> {
+    fn node(&mut self) -> &mut Node {
         &mut self.server.node
     }
 

@@ -3,7 +3,6 @@
 use std::ops::{Index, IndexMut};
 use std::time::Instant;
 
-use data::Disk;
 use raft::NodeId;
 use wire::Purpose;
 
@@ -42,7 +41,7 @@ impl PeerLinks {
 }
 
 impl PeerEvent {
-    pub fn report<D: Disk>(self, peer: NodeId, node: &mut Node<D>) {
+    pub fn report(self, peer: NodeId, node: &mut Node) {
         match self {
             PeerEvent::ProcessGone => node.leader_lost(peer),
         }

@@ -5,6 +5,8 @@ use std::net::TcpStream;
 
 use wire::limits::HELLO_BODY_LEN_MAX;
 
+use data::RealDisk;
+
 use super::*;
 use crate::address::Address;
 use crate::cli::{Cluster, LogBytes, LogFormat, Tuning};
