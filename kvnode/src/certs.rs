@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use flags::{CertsArgs, CertsCommand, Cluster};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use time::{Duration, OffsetDateTime};
 
-use crate::cli::{CertsArgs, CertsCommand, Cluster};
 use crate::exit::{Exit, Failure, OrExit, say};
 
 const CA_VALID: Duration = Duration::days(3650);

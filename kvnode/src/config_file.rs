@@ -1,4 +1,4 @@
-//! The configuration file of `kvnode run`: TOML, one key for each flag. `cli.rs` alone defines names, types and defaults. Each value is parsed like that of
+//! The configuration file of `kvnode run`: TOML, one key for each flag. The crate `flags` alone defines names, types and defaults. Each value is parsed like that of
 //! its flag, and then replaces the default of the flag for this process. So flags and environment override it, and a new flag is a new key.
 
 use std::collections::BTreeMap;
@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use clap::builder::{OsStr, Resettable};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use flags::definition;
 use toml::de::{DeTable, DeValue};
 
-use crate::cli::definition;
 use crate::exit::{Exit, Failure};
 
 /// The settings in a file. Without a file there are none.

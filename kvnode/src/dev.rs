@@ -3,10 +3,10 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
+use address::Address;
 use data::RealDisk;
+use flags::{Cluster, DevArgs, Tuning};
 
-use crate::address::Address;
-use crate::cli::{Cluster, DevArgs, Tuning};
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::init::{lock, read_identity, wanted};
 use crate::run::{Addresses, serve};

@@ -4,11 +4,11 @@
 use std::io::{self, BufWriter, Write};
 
 use data::{Bad, BatchKind, Identity, IdentityError, RealDisk, Record, SnapshotState, inspect};
+use flags::DumpArgs;
 use raft::{EntryHeader, EntryKind, Index};
 use wire::image::{self, decode_record};
 use wire::{ClusterLevel, Command, Condition, LeaseOp, LockOp, Member, MemberRole, NewLease, Op, Role, UserOp, decode_membership};
 
-use crate::cli::DumpArgs;
 use crate::exit::{Exit, Failure, OrExit};
 
 /// Longer keys are cut.

@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use data::{Disk, Identity, IdentityError, InitError, InitialMember, LockError, LockGuard, RealDisk};
+use flags::{Cluster, InitArgs};
 use raft::{DiskId, NodeId};
 use wire::{Invitation, Member};
 
-use crate::cli::{Cluster, InitArgs};
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::first_admin;
 use crate::join::invitation;

@@ -5,11 +5,11 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use address::Address;
 use tls::Socket;
 use wire::limits::WELCOME_BODY_LEN_MAX;
 use wire::{DecodeError, Frame, FrameBuffer, Hello, Invitation};
 
-use crate::address::Address;
 use crate::exit::{Exit, Failure};
 
 /// For connecting, and for each read.

@@ -22,11 +22,9 @@ mod status; // the reply to a status request
 pub mod turn; // one turn of the event loop
 
 // The program.
-mod address; // HOST:PORT
 mod apply_trace; // `--apply-trace`
 mod audit_log; // `--audit-log`
 mod certs; // `kvnode certs`
-mod cli; // the command line
 mod config_file; // the file of `--config`
 mod dev; // `kvnode dev`
 mod dump; // `kvnode dump`

@@ -133,11 +133,11 @@ fn respond(client: &TcpStream, ended: &UnixStream, certificates: Option<&Certifi
 
 #[cfg(test)]
 mod tests {
+    use flags::{CertsArgs, CertsCommand, Cluster};
     use wire::FrameBuffer;
     use wire::limits::HELLO_BODY_LEN_MAX;
 
     use super::*;
-    use crate::cli::{CertsArgs, CertsCommand, Cluster};
 
     #[test]
     fn clients_are_refused_while_a_node_loads_its_data_and_accepted_afterwards() {

@@ -15,6 +15,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _}
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use flags::{LogArgs, LogFormat};
 use nix::libc::{O_NOCTTY, O_NONBLOCK};
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use raft::Term;
@@ -23,7 +24,6 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
-use crate::cli::{LogArgs, LogFormat};
 use crate::journal::{Journal, LogFields};
 
 /// Buffered lines: an hour of a healthy node, a second of a failing one.

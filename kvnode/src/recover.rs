@@ -3,13 +3,13 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use address::Address;
 use data::{Identity, InitialMember, LockGuard, RealDisk, Recovered};
+use flags::RecoverArgs;
 use raft::{ClusterId, DiskId, EntryId, NodeId};
 use wire::LEVEL_MAX;
 
-use crate::address::Address;
 use crate::apply_trace::ApplyTrace;
-use crate::cli::RecoverArgs;
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::init::{description, lock, open_disk, random_id};
 use crate::limits::Bounds;

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::path::Path;
 
 use data::{InitError, RealDisk};
+use flags::RestoreArgs;
 use raft::NodeId;
 
-use crate::cli::RestoreArgs;
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::first_admin;
 use crate::init::{create_disk, description, lock};

@@ -8,15 +8,15 @@ use std::process::Command;
 use std::time::Instant;
 
 use crate::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
+use address::Address;
 use data::{Identity, OpenError, Options, SnapshotDamage, SnapshotFault, Store};
+use flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use raft::Incarnation;
 use wire::{DecodeError, LEVEL_MAX, SessionId};
 
-use crate::address::Address;
 use crate::apply_trace::ApplyTrace;
 use crate::audit_log::AuditLog;
-use crate::cli::{AddressArgs, LogBytes, RunArgs, Tuning};
 use crate::exit::{Exit, Failure, OrExit};
 use crate::init::{joined, lock, open_disk, read_identity};
 use crate::join::invitation;

@@ -37,6 +37,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crate::{Event, Node, NodeError};
+use address::Address;
 use data::StoreError;
 use mio::event::Event as Readiness;
 use mio::unix::SourceFd;
@@ -46,7 +47,6 @@ use raft::{ClusterId, NodeId};
 use wire::limits::WELCOME_BODY_LEN_MAX;
 use wire::{Hello, Kind, PeerFrame, Purpose, Refused, RefusedReason, SessionId};
 
-use crate::address::Address;
 use crate::apply_trace::ApplyTrace;
 use crate::audit_log::AuditLog;
 use crate::exit::{Exit, Failure, OrExit};

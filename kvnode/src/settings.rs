@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
+use address::Address;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, FromArgMatches as _};
+use flags::{AddressArgs, Tuning};
 
-use crate::address::Address;
-use crate::cli::{AddressArgs, Tuning};
 use crate::config_file::{ConfigFile, assignment, example, settings};
 use crate::exit::{Exit, Failure, say};
 

@@ -4,6 +4,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
+use flags::TlsArgs;
 use mio::Token;
 use mio::net::TcpStream;
 use raft::NodeId;
@@ -11,7 +12,6 @@ use tls::{FileError, Files, Refusal, Socket};
 
 use super::connection::{CloseReason, ConnectionKey};
 use super::{CLIENT_LISTENER, HTTP_LISTENER, Server};
-use crate::cli::TlsArgs;
 use crate::exit::{Exit, Failure};
 use crate::notify;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use address::Address;
 use raft::{Incarnation, NodeId};
 use wire::Purpose;
 
@@ -11,7 +12,6 @@ use super::connection::{CloseReason, ConnectionKey};
 use super::limits::{PEER_SILENT_MIN, SILENT_ELECTIONS_MAX};
 use super::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent};
 use super::peer_links::PeerLinks;
-use crate::address::Address;
 
 /// A peer that has never answered is reported after this time, or after twice the election timeout if that is longer.
 const FIRST_GREETING_MIN: Duration = Duration::from_secs(2);

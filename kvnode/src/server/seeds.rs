@@ -6,9 +6,9 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use address::Address;
 use wire::{Hello, PeerHello, Refused, RefusedReason};
 
-use crate::address::Address;
 use crate::exit::{Exit, Failure, OrExit};
 use crate::join::greet;
 use crate::limits::SEED_RETRY_US;

@@ -3,13 +3,12 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use address::Address;
+use data::RealDisk;
+use flags::{Cluster, LogBytes, LogFormat, Tuning};
 use wire::limits::HELLO_BODY_LEN_MAX;
 
-use data::RealDisk;
-
 use super::*;
-use crate::address::Address;
-use crate::cli::{Cluster, LogBytes, LogFormat, Tuning};
 use crate::init::wanted;
 use crate::run::{Addresses, Started, start};
 use crate::state::members::first_entry;

@@ -1,18 +1,18 @@
-//! The command line. Every flag has an environment variable, `KVNODE_` and its name; the flag wins. Those of `recover` and `restore` have none: these commands
-//! must not run by accident. The flags of `run` are also the keys of its configuration file: see `config_file.rs`.
+//! The command line of `kvnode`. Every flag has an environment variable, `KVNODE_` and its name; the flag wins. Those of `recover` and `restore` have none: these commands
+//! must not run by accident. The flags of `run` are also the keys of its configuration file: see `kvnode/src/config_file.rs`.
+//!
+//! This is a crate of its own because `kvnode` is optimised even for tests, and the code that clap derives takes long to optimise.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ::address::{parse_member, parse_name};
+use address::{Address, parse_member, parse_name};
 use clap::{Arg, Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use wire::limits::MEMBERS_MAX;
 
-use crate::address::Address;
-
 /// `kvnode` without arguments prints help. It does not start a server: a forgotten configuration must not start a cluster of one.
-pub(crate) const HINT: &str = "\
+pub const HINT: &str = "\
 kvnode: a replica of a replicated key/value store.
 
   one node, to try:    kvnode dev
@@ -31,13 +31,13 @@ const RECOVER_HELP: &str =
 /// A replica of kvraft.
 #[derive(Parser, Debug)]
 #[command(name = "kvnode", version, about = "A replica of a replicated key/value store", max_term_width = 120)]
-pub(crate) struct Cli {
+pub struct Cli {
     #[command(subcommand)]
-    pub(crate) command: Option<Command>,
+    pub command: Option<Command>,
 }
 
 #[derive(Subcommand, Debug)]
-pub(crate) enum Command {
+pub enum Command {
     /// Make DIR a node of a new cluster, or with --join a new member of a running one. Repeating the command changes nothing
     Init(InitArgs),
     /// Run the node whose data is in DIR until SIGTERM or SIGINT
@@ -61,7 +61,7 @@ pub(crate) enum Command {
 
 /// Both have the flags of `run`, none of them required: see `definition`.
 #[derive(Subcommand, Debug)]
-pub(crate) enum ConfigCommand {
+pub enum ConfigCommand {
     /// Check the configuration file, the environment and these flags as `kvnode run` would. Exits 78 and names file, line and correction if something is wrong
     Check,
     /// Print all settings with their origin: default, file, environment or flag. The output is a configuration file
@@ -69,7 +69,7 @@ pub(crate) enum ConfigCommand {
 }
 
 #[derive(Subcommand, Debug)]
-pub(crate) enum CertsCommand {
+pub enum CertsCommand {
     /// Create the CA of a cluster. An existing CA is kept
     Init {
         /// Also make the certificates of these nodes and of a client `admin`: the list of `kvnode init --cluster`
@@ -99,201 +99,201 @@ pub(crate) enum CertsCommand {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct CertsArgs {
+pub struct CertsArgs {
     /// The directory for the CA, its key, and all certificates
     #[arg(long, value_name = "DIR", env = "KVNODE_CERTS_DIR", default_value = "certs")]
-    pub(crate) certs_dir: PathBuf,
+    pub certs_dir: PathBuf,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct InitArgs {
+pub struct InitArgs {
     /// The data directory of the node
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// Which of the members this directory belongs to
     #[arg(long, value_name = "NAME", env = "KVNODE_NAME", value_parser = parse_name)]
-    pub(crate) name: String,
+    pub name: String,
     /// All members with the addresses they reach each other at; the same list on every node. This needs no network
     #[arg(long, value_name = "n1=HOST:PORT,...", env = "KVNODE_CLUSTER", value_parser = parse_cluster, required_unless_present = "join")]
-    pub(crate) cluster: Option<Cluster>,
+    pub cluster: Option<Cluster>,
     /// Join a running cluster: the address of any member. First add the new member: kvcli member add NAME=HOST:PORT
     #[arg(long, value_name = "HOST:PORT,...", env = "KVNODE_JOIN", value_delimiter = ',', conflicts_with_all = ["cluster", "cluster_token"])]
-    pub(crate) join: Vec<Address>,
+    pub join: Vec<Address>,
     /// Distinguishes clusters with the same members: nodes with different tokens refuse each other
     #[arg(long, value_name = "TOKEN", env = "KVNODE_CLUSTER_TOKEN", default_value = "", hide_default_value = true)]
-    pub(crate) cluster_token: String,
+    pub cluster_token: String,
     /// The token of the first user, `admin`. FILE is created if it is missing. Give the same token to all nodes: the cluster then admits only users, from the start
     #[arg(long, value_name = "FILE", env = "KVNODE_ADMIN_TOKEN_FILE", conflicts_with = "join")]
-    pub(crate) admin_token_file: Option<PathBuf>,
+    pub admin_token_file: Option<PathBuf>,
     /// For --join: the members require the certificate of this node
     #[command(flatten)]
-    pub(crate) tls: TlsArgs,
+    pub tls: TlsArgs,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct RunArgs {
+pub struct RunArgs {
     /// The directory that `kvnode init` made
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// A TOML file with these settings, such as listen-client = "10.0.0.1:7117". Flags and environment override it. Write -FILE if it may be missing
     #[arg(long, value_name = "FILE", env = "KVNODE_CONFIG")]
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) addresses: AddressArgs,
+    pub addresses: AddressArgs,
     #[command(flatten)]
-    pub(crate) tuning: Tuning,
+    pub tuning: Tuning,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct AddressArgs {
+pub struct AddressArgs {
     /// Where clients connect
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_CLIENT", default_value = "127.0.0.1:7117")]
-    pub(crate) listen_client: Address,
+    pub listen_client: Address,
     /// Where peers connect [default: this node's address in `init --cluster`]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_PEER")]
-    pub(crate) listen_peer: Option<Address>,
+    pub listen_peer: Option<Address>,
     /// Where to serve HTTP, for example 127.0.0.1:7317: keys, /metrics, /livez and /readyz. Without TLS, anyone who can connect can write [default: nowhere]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_HTTP")]
-    pub(crate) listen_http: Option<Address>,
+    pub listen_http: Option<Address>,
     /// The address that is announced to clients [default: --listen-client]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_CLIENT")]
-    pub(crate) advertise_client: Option<Address>,
+    pub advertise_client: Option<Address>,
     /// The address that is announced to peers [default: --listen-peer]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_PEER")]
-    pub(crate) advertise_peer: Option<Address>,
+    pub advertise_peer: Option<Address>,
     /// The address to which HTTP clients are redirected while this node leads [default: --listen-http]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_HTTP")]
-    pub(crate) advertise_http: Option<Address>,
+    pub advertise_http: Option<Address>,
     /// Where another member can be reached now, for a start after all members have moved to new addresses. May be repeated
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_PEER", value_delimiter = ',')]
-    pub(crate) peer: Vec<Address>,
+    pub peer: Vec<Address>,
 }
 
 /// TLS: one file with everything, or three, or none.
 #[derive(Args, Clone, Default, Debug)]
-pub(crate) struct TlsArgs {
+pub struct TlsArgs {
     /// Use TLS for all connections. FILE has the certificate and key of this node, and the certificate of the CA: `kvnode certs` makes it.
     #[arg(long, value_name = "FILE", env = "KVNODE_TLS")]
-    pub(crate) tls: Option<PathBuf>,
+    pub tls: Option<PathBuf>,
     /// Instead of --tls: the certificate, which must name the node
     #[arg(long, value_name = "FILE", env = "KVNODE_TLS_CERT")]
-    pub(crate) tls_cert: Option<PathBuf>,
+    pub tls_cert: Option<PathBuf>,
     /// The private key of --tls-cert
     #[arg(long, value_name = "FILE", env = "KVNODE_TLS_KEY")]
-    pub(crate) tls_key: Option<PathBuf>,
+    pub tls_key: Option<PathBuf>,
     /// The certificate of the CA. Nodes and clients without a certificate of this CA are refused
     #[arg(long, value_name = "FILE", env = "KVNODE_TLS_CA")]
-    pub(crate) tls_ca: Option<PathBuf>,
+    pub tls_ca: Option<PathBuf>,
 }
 
 /// Options that most nodes leave at their defaults.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Tuning {
+pub struct Tuning {
     #[command(flatten)]
-    pub(crate) tls: TlsArgs,
+    pub tls: TlsArgs,
     /// Accept connections from other machines without TLS. With --tls, both kinds are accepted: to move a running cluster to TLS
     #[arg(long, env = "KVNODE_INSECURE")]
-    pub(crate) insecure: bool,
+    pub insecure: bool,
     /// The length of a tick, the unit of the heartbeat interval and the election timeout
     #[arg(long, value_name = "TIME", env = "KVNODE_TICK", default_value = "10ms", value_parser = parse_tick)]
-    pub(crate) tick: Duration,
+    pub tick: Duration,
     /// The interval between the heartbeats of a leader
     #[arg(long, value_name = "N", env = "KVNODE_HEARTBEAT_TICKS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    pub(crate) heartbeat_ticks: u32,
+    pub heartbeat_ticks: u32,
     /// The election timeout: a follower that receives nothing for this long, or up to twice as long, starts an election. At least three round trips between the
     /// nodes; all other time-outs between them follow
     #[arg(long, value_name = "N", env = "KVNODE_ELECTION_TICKS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(2..=10_000))]
-    pub(crate) election_ticks: u32,
+    pub election_ticks: u32,
     /// Take a snapshot when the log above the last one is longer than this; -1: never [default: the larger of 64MiB and the last snapshot, or 200,000 entries]
     #[arg(long, value_name = "SIZE|-1", env = "KVNODE_MAX_LOG_BYTES", allow_hyphen_values = true, value_parser = parse_log_bytes)]
-    pub(crate) max_log_bytes: Option<LogBytes>,
+    pub max_log_bytes: Option<LogBytes>,
     /// Take a snapshot when the log above the last one has this many entries, too: for tests
     #[arg(long, value_name = "N", env = "KVNODE_MAX_LOG_ENTRIES", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) max_log_entries: Option<u64>,
+    pub max_log_entries: Option<u64>,
     /// Answer "busy: full" to a write that would take keys and values above this size; reads and deletes still work [default: a quarter of the memory that this
     /// process may use]
     #[arg(long, value_name = "SIZE", env = "KVNODE_MAX_DATA_BYTES", value_parser = parse_size)]
-    pub(crate) max_data_bytes: Option<u64>,
+    pub max_data_bytes: Option<u64>,
     /// Append a JSON line to FILE for every client's write that this node applies: index, term, session, seq, outcome. Not synced; it only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
-    pub(crate) apply_trace: Option<PathBuf>,
+    pub apply_trace: Option<PathBuf>,
     /// Append a JSON line to FILE for every change that a client of this node makes: user, address, key, position, outcome. It only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_AUDIT_LOG")]
-    pub(crate) audit_log: Option<PathBuf>,
+    pub audit_log: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) logging: LogArgs,
+    pub logging: LogArgs,
 }
 
 /// The options for logging.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct LogArgs {
+pub struct LogArgs {
     /// What to log: error, warn, info, debug or trace. Parts of the program can have their own: info,kvnode::server=debug
     #[arg(long, value_name = "LEVEL", env = "KVNODE_LOG", default_value = "info", value_parser = parse_levels)]
-    pub(crate) log: Targets,
+    pub log: Targets,
     /// text: log lines for people; json: one JSON document per line
     #[arg(long, value_name = "FORMAT", env = "KVNODE_LOG_FORMAT", default_value = "text")]
-    pub(crate) log_format: LogFormat,
+    pub log_format: LogFormat,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     Text,
     Json,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct DevArgs {
+pub struct DevArgs {
     /// Keep the data here; by default it is deleted on exit
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
     /// Where clients connect; port 0: any free one
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_CLIENT", default_value = "127.0.0.1:7117")]
-    pub(crate) listen_client: Address,
+    pub listen_client: Address,
     /// Where to serve HTTP, for example 127.0.0.1:7317 [default: nowhere]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_HTTP")]
-    pub(crate) listen_http: Option<Address>,
+    pub listen_http: Option<Address>,
     #[command(flatten)]
-    pub(crate) logging: LogArgs,
+    pub logging: LogArgs,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct RecoverArgs {
+pub struct RecoverArgs {
     /// The directory of a surviving member, whose node is stopped. Repeat it to compare several
     #[arg(long, value_name = "DIR", required = true)]
-    pub(crate) data_dir: Vec<PathBuf>,
+    pub data_dir: Vec<PathBuf>,
     /// Make DIR the only member of a new cluster, with this name and address for nodes. The members of the old cluster cannot join it again
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
-    pub(crate) new_cluster: Option<(String, Address)>,
+    pub new_cluster: Option<(String, Address)>,
     /// Append to FILE the writes of the old log that the new cluster applies, as `kvnode run --apply-trace` does
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
-    pub(crate) apply_trace: Option<PathBuf>,
+    pub apply_trace: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct RestoreArgs {
+pub struct RestoreArgs {
     /// The file that `kvcli backup` has written
     #[arg(long, value_name = "FILE")]
-    pub(crate) backup: PathBuf,
+    pub backup: PathBuf,
     /// The data directory of the new node; it must be empty or not exist yet
     #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// The member's name, and its address for nodes. Other members are added later: kvcli member add
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
-    pub(crate) new_cluster: (String, Address),
+    pub new_cluster: (String, Address),
     /// The token of the first user, `admin`, as for `kvnode init`: a backup has no users
     #[arg(long, value_name = "FILE")]
-    pub(crate) admin_token_file: Option<PathBuf>,
+    pub admin_token_file: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct DumpArgs {
+pub struct DumpArgs {
     /// A node's directory; the node may be running
     #[arg(value_name = "DIR")]
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
 }
 
 /// The whole command line. `change` can change the flags of `run`; `config` gets them as they are then.
-pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
+pub fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
     let command = Cli::command().mut_subcommand("run", |run| run.mut_args(change));
     let run = command.find_subcommand("run").expect("it is defined above");
     let flags: Vec<Arg> = run.get_arguments().map(|flag| flag.clone().required(false)).collect();
@@ -302,7 +302,7 @@ pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
 
 impl TlsArgs {
     /// `None` without TLS. An error names what is missing.
-    pub(crate) fn files(&self) -> Result<Option<tls::Files>, String> {
+    pub fn files(&self) -> Result<Option<tls::Files>, String> {
         let given = [("--tls-cert", &self.tls_cert), ("--tls-key", &self.tls_key), ("--tls-ca", &self.tls_ca)];
         match given.map(|(_, file)| file.clone()) {
             [None, None, None] => Ok(self.tls.clone().map(tls::Files::in_one)),
@@ -332,14 +332,14 @@ impl Default for Tuning {
 
 /// `--max-log-bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum LogBytes {
+pub enum LogBytes {
     Never,
     Above(u64),
 }
 
 /// `--cluster`: the members in order of name.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Cluster(pub(crate) Vec<(String, Address)>);
+pub struct Cluster(pub Vec<(String, Address)>);
 
 fn parse_cluster(text: &str) -> Result<Cluster, String> {
     let mut members: Vec<(String, Address)> = Vec::new();

@@ -1,3 +1,0 @@
-//! `HOST:PORT`.
-
-pub(crate) use ::address::Address;
