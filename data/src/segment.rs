@@ -153,8 +153,8 @@ mod tests {
 
     fn file() -> (SegmentHeader, Vec<u8>) {
         let header = SegmentHeader { cluster_id: CLUSTER, name: NAME, size: 16 << 20 };
-        let mut file = header.encode().to_vec();
-        file.resize(16 << 20, 0);
+        let mut file = vec![0; 16 << 20];
+        file[..SEGMENT_HEADER_LEN].copy_from_slice(&header.encode());
         (header, file)
     }
 

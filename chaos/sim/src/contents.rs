@@ -50,7 +50,7 @@ pub fn shorten(bytes: &[u8]) -> Vec<u8> {
     let (mut short, mut rest) = (Vec::new(), bytes);
     while let Some((head, behind, filler)) = split(rest) {
         short.extend_from_slice(head);
-        let same = behind.iter().zip(filler).take_while(|(a, b)| a == b).count();
+        let same = if behind.starts_with(filler) { filler.len() } else { behind.iter().zip(filler).take_while(|(a, b)| a == b).count() };
         rest = &behind[same..];
         if same < filler.len() {
             let found = String::from_utf8_lossy(&rest[..rest.len().min(SHOWN_MAX)]);

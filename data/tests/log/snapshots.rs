@@ -1,5 +1,7 @@
 //! Snapshots as a node uses them: taken in slices, sent, received, installed; and the log that shrinks behind them.
 
+use std::sync::LazyLock;
+
 use data::fake::FakeDisk;
 use data::{OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, snapshot_path};
 use raft::{EntryHeader, EntryId, HardState, Index, Save, SaveToken, Term};
@@ -12,7 +14,9 @@ pub(crate) fn id(index: u64, term: u64) -> EntryId {
 
 /// Content that differs at every byte, so that no piece of it passes for another.
 pub(crate) fn content(len: usize) -> Vec<u8> {
-    (0..len).map(|at| u8::try_from((at * 31 + at / 251) % 256).expect("below 256")).collect()
+    const PERIOD_LEN: usize = 251 * 256;
+    static PERIOD: LazyLock<Vec<u8>> = LazyLock::new(|| (0..PERIOD_LEN).map(|at| (at * 31 + at / 251).to_le_bytes()[0]).collect());
+    [&PERIOD.repeat(len / PERIOD_LEN), &PERIOD[..len % PERIOD_LEN]].concat()
 }
 
 /// Takes a snapshot of `content` that ends with `last`.

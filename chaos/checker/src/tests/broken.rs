@@ -19,41 +19,49 @@ impl Drop for Break {
     }
 }
 
-/// The number of rejected good histories, of accepted bad ones, and of wrong verdicts on short ones.
-fn wrong_verdicts() -> [usize; 3] {
-    [good::rejected(0..30).len(), bad::not_caught(0..30).len(), brute::disagreements(0..2000).0.len()]
+fn rejects_a_good_history() -> bool {
+    (0..30).any(|seed| !good::rejected(seed..seed + 1).is_empty())
 }
 
-fn wrong_verdicts_of(broken: Broken) -> [usize; 3] {
-    let _break = Break::begin(broken);
-    wrong_verdicts()
+fn accepts_a_bad_history() -> bool {
+    (0..30).any(|seed| !bad::not_caught(seed..seed + 1).is_empty())
+}
+
+fn misjudges_a_short_history() -> bool {
+    (0..2000).any(|seed| !brute::disagreements(seed..seed + 1).0.is_empty())
 }
 
 #[test]
 fn a_checker_that_treats_unknown_as_failed_is_detected() {
-    let [good, _, short] = wrong_verdicts_of(Broken::UnknownIsFailed);
-    assert!(good > 0 && short > 0, "{good} good histories rejected, {short} short ones misjudged");
+    let _break = Break::begin(Broken::UnknownIsFailed);
+    assert!(rejects_a_good_history());
+    assert!(misjudges_a_short_history());
 }
 
 #[test]
 fn a_checker_with_half_open_intervals_is_detected() {
-    let [good, _, short] = wrong_verdicts_of(Broken::HalfOpenIntervals);
-    assert!(good > 0 && short > 0, "{good} good histories rejected, {short} short ones misjudged");
+    let _break = Break::begin(Broken::HalfOpenIntervals);
+    assert!(rejects_a_good_history());
+    assert!(misjudges_a_short_history());
 }
 
 #[test]
 fn a_checker_that_drops_a_key_is_detected() {
-    let [_, bad, short] = wrong_verdicts_of(Broken::KeyDropped);
-    assert!(bad > 0 && short > 0, "{bad} bad histories not caught, {short} short ones misjudged");
+    let _break = Break::begin(Broken::KeyDropped);
+    assert!(accepts_a_bad_history());
+    assert!(misjudges_a_short_history());
 }
 
 #[test]
 fn a_checker_that_accepts_every_history_is_detected() {
-    let [_, bad, short] = wrong_verdicts_of(Broken::AcceptsAll);
-    assert!(bad > 0 && short > 0, "{bad} bad histories not caught, {short} short ones misjudged");
+    let _break = Break::begin(Broken::AcceptsAll);
+    assert!(accepts_a_bad_history());
+    assert!(misjudges_a_short_history());
 }
 
 #[test]
 fn the_correct_checker_is_right_about_all_histories() {
-    assert_eq!(wrong_verdicts(), [0, 0, 0]);
+    assert!(!rejects_a_good_history());
+    assert!(!accepts_a_bad_history());
+    assert!(!misjudges_a_short_history());
 }

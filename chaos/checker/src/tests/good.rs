@@ -60,7 +60,7 @@ fn histories_of_a_single_copy_are_linearizable() {
 /// The positions alone suffice, so that a million operations never need a search.
 #[test]
 fn positions_alone_prove_a_history_linearizable() {
-    for (seed, shape, execution) in executions(1000..1300) {
+    for (seed, shape, execution) in executions(1000..1000 + effort::share(300)) {
         let history = execution.history();
         match witness(&Prepared::new(&history), &Limits::default()) {
             Witness::Fits => {}
