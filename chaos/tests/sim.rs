@@ -137,6 +137,18 @@ fn ctrl_c_ends_a_range_with_130_and_the_summary_so_far() {
 }
 
 #[test]
+fn ctrl_c_during_the_first_seed_does_not_call_the_range_passed() {
+    let (mut child, mut out) = start(&["--seeds", "1..1000000", "--profile", "storm", "--nodes", "7"]);
+    let mut text = String::new();
+    out.read_line(&mut text).expect("the seeds");
+    kill(Pid::from_raw(child.id().try_into().expect("a pid")), Signal::SIGINT).expect("it runs");
+    out.read_to_string(&mut text).expect("text");
+    assert_eq!(child.wait().expect("it ends").code(), Some(130));
+    // On a fast machine some seeds have finished, but never all.
+    assert!(text.contains("\ninterrupted") && !text.contains("1..1000000 had passed"), "{text}");
+}
+
+#[test]
 fn a_range_without_operations_and_faults_is_inconclusive() {
     let (code, out, _) = run(&["--seeds", "8..9", "--for", "0s"]);
     assert_eq!(code, Some(4), "{out}");

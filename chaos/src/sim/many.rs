@@ -65,7 +65,10 @@ pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &
         return tell(&failure, recipe, args.shrink, interrupt, out);
     }
     if range.interrupted {
-        writeln!(out, "interrupted: {done} had passed")?;
+        match range.last {
+            Some(_) => writeln!(out, "interrupted: {done} had passed")?,
+            None => writeln!(out, "interrupted before the first seed had finished")?,
+        }
         return Ok(Ending::Interrupted);
     }
     let missing = range.totals.missing(recipe.profile);
