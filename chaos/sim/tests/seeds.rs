@@ -56,7 +56,8 @@ fn sum(reports: &[Report], count: impl Fn(&Report) -> u64) -> u64 {
 fn run_range(node_count: usize, seeds: u64) {
     let first = first_seed();
     println!("seeds={first}..{} nodes={node_count} (again with: KVRAFT_SEED={first})", first + seeds - 1);
-    let reports: Vec<Report> = (first..first + seeds).map(|seed| run(&Plan::draw(seed, node_count, Profile::Default))).collect();
+    let run_seed = |seed| run(&Plan::draw(seed, node_count, Profile::Default));
+    let reports: Vec<Report> = (first..first + seeds).map(run_seed).collect();
     let counts: [(&str, Count); 36] = [
         ("acknowledged", |r| r.acknowledged),
         ("reads", |r| r.reads),
@@ -107,10 +108,16 @@ fn run_range(node_count: usize, seeds: u64) {
     for (name, count) in counts.into_iter().filter(|(name, _)| !RARE.contains(name)) {
         assert!(sum(&reports, count) > 0, "inconclusive: {name} is 0");
     }
-    let (cuts, lost) = (sum(&reports, |r| r.effects[Effect::PowerLost]), sum(&reports, |r| r.effects[Effect::LostSector]));
+    // About one power cut in six reverts a sector, including those of idle machines. A hundred seeds may fall far below that, so more are run if necessary.
+    let total = |effect| sum(&reports, |r| r.effects[effect]);
+    let (mut cuts, mut lost) = (total(Effect::PowerLost), total(Effect::LostSector));
+    let mut more = (first + seeds..first + 4 * seeds).map(run_seed);
+    while 20 * lost < cuts {
+        let report = more.next().unwrap_or_else(|| panic!("inconclusive: {cuts} power cuts have taken back {lost} sectors"));
+        cuts += report.effects[Effect::PowerLost];
+        lost += report.effects[Effect::LostSector];
+    }
     println!("{cuts} power cuts, {lost} sectors lost");
-    // About one power cut in six reverts a sector, including those of idle machines and during recovery; in a hundred seeds it may be one in ten.
-    assert!(20 * lost >= cuts, "inconclusive: {cuts} power cuts have taken back {lost} sectors");
     let missing: Vec<&str> = reached.missing().filter(|path| OFTEN_REACHED.contains(path)).collect();
     assert!(missing.is_empty(), "inconclusive: never reached: {missing:?}");
     assert!(OFTEN_REACHED.iter().all(|path| sim::RARE_PATHS.contains(path)), "a path that is none");
