@@ -6,7 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::host::Host;
-use crate::{cargo_for_tests, labs, shell, target_dir, test};
+use crate::{cargo, cargo_for_tests, labs, shell, target_dir, test};
 
 const USAGE: &str = "usage: cargo xtask labs [--list | --short] [--seed N] [ID...]";
 
@@ -48,8 +48,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     // The short ones with the programs that the tests have built already.
     let release = ["build", "--release", "-p", "kvnode", "-p", "chaos", "--bins"];
-    let (profile, build) = if options.short { ("debug", &test::BUILD[..]) } else { ("release", &release[..]) };
-    shell::run(cargo_for_tests().args(build))?;
+    let (profile, mut cargo, build) =
+        if options.short { ("debug", cargo_for_tests(), &test::BUILD[..]) } else { ("release", cargo(), &release[..]) };
+    shell::run(cargo.args(build))?;
     let chaos = target_dir().join(profile).join("chaos");
     let list = Command::new(&chaos).args(["lab", "list"]).output().context("cannot run chaos")?;
     let all: Vec<String> = String::from_utf8_lossy(&list.stdout).lines().map(str::to_owned).collect();
