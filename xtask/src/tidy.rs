@@ -40,8 +40,8 @@ pub(crate) fn sources() -> Result<Vec<(String, String)>> {
 const ONCE: [(&str, &str); 12] = [
     ("struct Raft ", "raft/"),
     ("struct LogPositions ", "raft/"),
-    ("struct Store<", "data/"),
-    ("struct Segment<", "data/"),
+    ("struct Store ", "data/"),
+    ("struct Segment ", "data/"),
     ("struct BatchHeader ", "data/"),
     ("struct SnapshotDecoder ", "data/"),
     ("struct Keyspace ", "kvnode/"),
