@@ -1,5 +1,7 @@
 //! Measures the cost and the gain of a cache: `cargo run --release -p clerk --example cached -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
 
+use std::collections::HashMap;
+use std::hint::black_box;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
@@ -22,15 +24,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         clerk.put(key.as_str(), [b'.'; 256])?;
     }
     let cached = clerk.cached("example/", CacheOptions::default())?;
-    for threads in [1, 2] {
-        let rows: Vec<Vec<Duration>> = thread::scope(|scope| {
-            let threads: Vec<_> = (0..threads).map(|_| scope.spawn(|| read(&cached, &keys))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("reading does not panic")).collect()
-        });
-        let millions = (rows.iter().map(Vec::len).sum::<usize>() * KEYS) as f64 / 1e6;
-        let ns = median(rows.concat()).as_nanos() / KEYS as u128;
-        println!("reads by {threads} threads: median {ns} ns, {:.1} million per second", millions / TIME.as_secs_f64());
-    }
+    let get = |key: &str| assert!(cached.get(key).is_ok_and(|reading| reading.value.is_some()), "{key} exists");
+    // What any such cache must do. It takes turns with the real one, so it shows how fast the machine is meanwhile.
+    let map: HashMap<&str, Vec<u8>> = keys.iter().map(|key| (key.as_str(), vec![b'.'; 256])).collect();
+    let bare_get = |key: &str| drop(black_box((Instant::now(), map[key].clone())));
+    let (real, bare): (Vec<_>, Vec<_>) = repeat(|| (pass(&keys, get), pass(&keys, bare_get))).into_iter().unzip();
+    println!("a read by one thread: median {:?}; a clock, a HashMap and a copy, without kvraft: {:?}", median(real), median(bare));
+    let passes: usize = thread::scope(|scope| {
+        let threads = [(); 2].map(|()| scope.spawn(|| repeat(|| pass(&keys, get)).len()));
+        threads.into_iter().map(|thread| thread.join().expect("reading does not panic")).sum()
+    });
+    println!("reads by two threads: {:.1} million per second", (passes * KEYS) as f64 / 1e6 / TIME.as_secs_f64());
     println!("{} of them asked the cluster", cached.misses());
     drop(cached);
     for count in [10, 100] {
@@ -74,17 +78,17 @@ fn bare_round(count: usize) -> io::Result<Duration> {
     Ok(median(times))
 }
 
-/// Reads all keys repeatedly, and returns the duration of each pass.
-fn read(cached: &Cached, keys: &[String]) -> Vec<Duration> {
-    let (began, mut rows) = (Instant::now(), Vec::new());
-    while began.elapsed() < TIME {
-        let row = Instant::now();
-        for key in keys {
-            assert!(cached.get(key).is_ok_and(|reading| reading.value.is_some()), "{key} exists");
-        }
-        rows.push(row.elapsed());
-    }
-    rows
+/// Reads all keys once, and returns the time per key.
+fn pass(keys: &[String], get: impl Fn(&str)) -> Duration {
+    let began = Instant::now();
+    keys.iter().for_each(|key| get(key));
+    began.elapsed().div_f64(keys.len() as f64)
+}
+
+/// Repeats a measurement for [`TIME`].
+fn repeat<T>(measure: impl Fn() -> T) -> Vec<T> {
+    let began = Instant::now();
+    std::iter::repeat_with(measure).take_while(|_| began.elapsed() < TIME).collect()
 }
 
 fn wait_until_cached(cached: &Cached, key: &str) -> Result<(), ClerkError> {
