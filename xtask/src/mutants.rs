@@ -35,9 +35,10 @@ const DRAWS_MAX: u64 = 3;
 const SEEDS_BETWEEN_DRAWS: u64 = 100_000;
 /// The time limit of a build, seconds. The first one builds everything.
 const BUILD_S_MAX: u32 = 900;
-/// The time limit for the tests of one mutant, and for all tests of one program without a mutant, seconds. The tests in the headers are the
-/// cheapest ones that detect the mutant, so they are quick.
+/// The time limit for the tests of one mutant, seconds. The tests in the headers are the cheapest ones that detect the mutant, so they are quick.
 const TEST_S_MAX: u32 = 180;
+/// The time limit for all needed tests of one program without a mutant, seconds.
+const BASELINE_S_MAX: u32 = 400;
 
 /// A patch and its header.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -353,7 +354,7 @@ impl Sandbox {
         let draws = if DRAWN.contains(&catcher.tier.as_str()) { DRAWS_MAX } else { 1 };
         let mut last = (Verdict::Wrong("it was not tried".to_owned()), self.seed);
         for seed in (0..draws).map(|draw| self.seed + draw * SEEDS_BETWEEN_DRAWS) {
-            let ran = self.test(&catcher.program, [&catcher.filter], seed);
+            let ran = self.test(&catcher.program, [&catcher.filter], seed, TEST_S_MAX);
             let survives = ran.as_ref().is_ok_and(|ran| ran.code == Some(0));
             last = (ran.map_or_else(|error| Verdict::Wrong(format!("{error:#}")), |ran| judge(&ran)), seed);
             if !survives || matches!(last.0, Verdict::NotHere(_)) {
@@ -368,7 +369,8 @@ impl Sandbox {
         let ran = match self.baselines.get(&catcher.program) {
             Some(known) => known,
             None => {
-                let ran = self.test(&catcher.program, &self.filters[&catcher.program], self.seed).map_err(|error| format!("{error:#}"));
+                let ran = self.test(&catcher.program, &self.filters[&catcher.program], self.seed, BASELINE_S_MAX);
+                let ran = ran.map_err(|error| format!("{error:#}"));
                 self.baselines.entry(catcher.program.clone()).or_insert(ran)
             }
         };
@@ -403,7 +405,7 @@ impl Sandbox {
     }
 
     /// Builds, which must succeed, and runs the tests of these names.
-    fn test<'a>(&self, program: &[String], filters: impl IntoIterator<Item = &'a String>, seed: u64) -> Result<Ran> {
+    fn test<'a>(&self, program: &[String], filters: impl IntoIterator<Item = &'a String>, seed: u64, seconds_max: u32) -> Result<Ran> {
         let mut builds = vec![[program, &["--no-run".to_owned()]].concat()];
         if program.iter().any(|word| word == "tests") {
             // These tests build the programs that they start, and the first build takes longer than the time limit of tests.
@@ -417,7 +419,7 @@ impl Sandbox {
             }
         }
         let filters: Vec<String> = filters.into_iter().cloned().collect();
-        self.cargo(TEST_S_MAX, &[program, &["--".to_owned()], &filters].concat(), seed)
+        self.cargo(seconds_max, &[program, &["--".to_owned()], &filters].concat(), seed)
     }
 
     fn cargo(&self, seconds_max: u32, args: &[String], seed: u64) -> Result<Ran> {
@@ -461,7 +463,7 @@ fn results(stdout: &str) -> (Vec<String>, Vec<String>) {
 /// The reason if the tests have no result.
 fn unfinished(ran: &Ran) -> Option<String> {
     match ran.code {
-        Some(124 | 137) => Some(format!("not finished after {TEST_S_MAX} s: no test has failed")),
+        Some(124 | 137) => Some("not finished within the time limit: no test has failed".to_owned()),
         None => Some("a signal ended the tests".to_owned()),
         Some(_) => None,
     }
