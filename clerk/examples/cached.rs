@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let cached = clerk.cached("example/", CacheOptions::default())?;
     let get = |key: &str| assert!(cached.get(key).is_ok_and(|reading| reading.value.is_some()), "{key} exists");
-    // What any such cache must do. It takes turns with the real one, so it shows how fast the machine is meanwhile.
+    // A reference, not a lower bound. It takes turns with the cache, so it shows how fast the machine is meanwhile.
     let map: HashMap<&str, Vec<u8>> = keys.iter().map(|key| (key.as_str(), vec![b'.'; 256])).collect();
     let bare_get = |key: &str| drop(black_box((Instant::now(), map[key].clone())));
     let (real, bare): (Vec<_>, Vec<_>) = repeat(|| (pass(&keys, get), pass(&keys, bare_get))).into_iter().unzip();
