@@ -184,7 +184,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     outcomes.push(run.nothing_left(&before, &outcomes));
     if !skipped.is_empty() {
-        println!("\n--full adds five times the seeds, and {} long tests on real processes", skipped.len());
+        println!("\n--full runs ten times the seeds, and {} long tests on real processes", skipped.len());
     }
     report(options, &outcomes)
 }
@@ -216,7 +216,7 @@ impl Run {
             ("TMPDIR", temp.to_string_lossy().into_owned()),
         ];
         if !options.full {
-            environment.extend([("KVRAFT_QUICK", "1".to_owned()), ("PROPTEST_CASES", "52".to_owned())]);
+            environment.extend([("KVRAFT_QUICK", "1".to_owned()), ("PROPTEST_CASES", "26".to_owned())]);
         }
         for (name, value) in &environment {
             println!("$ export {name}={value}");

@@ -1,19 +1,19 @@
-//! How many seeds, rounds and clients a test runs. `cargo xtask test` sets `KVRAFT_QUICK`, and tests run a fifth of them.
+//! How many seeds, rounds and clients a test runs. `cargo xtask test` sets `KVRAFT_QUICK`, and tests run a tenth of them.
 //! `cargo xtask test --full`, CI, the mutants and a plain `cargo test` run all.
 
-const QUICK_DIVISOR: u8 = 5;
+const QUICK_DIVISOR: u8 = 10;
 
 /// A quick run must not expect a rare event.
 pub fn is_quick() -> bool {
     std::env::var_os("KVRAFT_QUICK").is_some()
 }
 
-/// `full`, or in a quick run a fifth of it, but at least 1.
+/// `full`, or in a quick run a tenth of it, but at least 1.
 pub fn share<N: From<u8> + Ord + std::ops::Div<Output = N>>(full: N) -> N {
     if is_quick() { (full / N::from(QUICK_DIVISOR)).max(N::from(1)) } else { full }
 }
 
-/// All of `cases`, or in a quick run every fifth. The seed of the run decides which, so that several runs cover all.
+/// All of `cases`, or in a quick run every tenth. The seed of the run decides which, so that several runs cover all.
 pub fn sample<I: IntoIterator>(cases: I) -> impl Iterator<Item = I::Item> {
     let step = if is_quick() { usize::from(QUICK_DIVISOR) } else { 1 };
     let seed: usize = std::env::var("KVRAFT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0);
