@@ -11,10 +11,12 @@
 //! | 0 or 8 | lease                                           |
 //! |        | key, then value                                 |
 
+use std::hash::BuildHasher;
 use std::num::NonZeroU64;
 use std::ops::Range;
 
 use byteorder::{ByteOrder, LE};
+use foldhash::fast::FixedState;
 use raft::Index;
 use wire::LeaseId;
 
@@ -180,7 +182,7 @@ fn key_offset(has_lease: bool) -> usize {
 }
 
 fn key_hash(key: &[u8]) -> u16 {
-    (crc32c::crc32c(key) >> 16) as u16
+    (FixedState::default().hash_one(key) >> 48) as u16
 }
 
 fn to_u16(number: usize) -> u16 {
