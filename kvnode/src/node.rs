@@ -65,7 +65,7 @@ impl Node {
         uncommitted.into_iter().for_each(|(index, announced)| replica.announcements.appended(index, announced));
         replica.disks_changed(&state.members, None);
         // Segments are deleted as a whole, so the log on disk may start earlier than needed.
-        replica.compact()?;
+        replica.compact(&state)?;
         let reported =
             Report { role: replica.raft.role(), term: replica.raft.term(), leader: None, formed: false, committed_conflict: None };
         let (requests, counters) = (Requests::new(bounds.page_bytes_max, replica.config.incarnation.0), Counters::new(now_us));

@@ -3,7 +3,7 @@
 
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use kvnode::limits::{DELETED_PER_TURN, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
+use kvnode::limits::{DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
 use kvnode::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{DiskId, Incarnation, Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
@@ -43,16 +43,16 @@ struct Alone {
 
 impl Alone {
     fn new(disk: &FakeDisk) -> Alone {
-        Alone::with_room_for(disk, None)
+        Alone::with(disk, |_| {})
     }
 
-    fn with_room_for(disk: &FakeDisk, max_data_bytes: Option<u64>) -> Alone {
+    fn with(disk: &FakeDisk, configure: impl FnOnce(&mut NodeConfig)) -> Alone {
         let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
         data::init(&mut disk.clone(), &identity, &kvnode::first_entry(&members)).expect("an empty disk takes a node");
         let (store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("an intact disk");
-        let config = NodeConfig {
+        let mut config = NodeConfig {
             identity,
             incarnation: Incarnation(1),
             seed: 1,
@@ -64,12 +64,13 @@ impl Alone {
             election_ticks: 30,
             heartbeat_ticks: 5,
             tick_us: 10_000,
-            max_data_bytes,
+            max_data_bytes: None,
             max_log_bytes: MaxLogBytes::Never,
             first_admin: None,
             max_log_entries: None,
             bounds: Bounds::default(),
         };
+        configure(&mut config);
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
         let mut alone = Alone { node, now_us: 0, replies: Replies::default() };
         for number in 0.. {
@@ -154,7 +155,7 @@ fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
 #[test]
 fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values() {
     let disk = FakeDisk::new();
-    let mut node = Alone::with_room_for(&disk, Some(4 << 20));
+    let mut node = Alone::with(&disk, |config| config.max_data_bytes = Some(4 << 20));
     let value = vec![b'v'; VALUE_LEN_MAX];
     disk.hold_syncs(true);
     (1000..1008).for_each(|number| node.put(number, &value));
@@ -169,6 +170,24 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     node.drive();
     assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), [(1008, full)]);
     assert!(node.node.status().data_bytes <= 4 << 20);
+}
+
+#[test]
+fn compaction_keeps_a_limited_number_of_short_entries() {
+    let mut node = Alone::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
+    for number in 0..LOG_ENTRIES_DEFAULT + 1000 {
+        node.write(1000 + number, &Op::Delete { key: b"missing" });
+        if number % 1000 == 0 {
+            node.answered();
+        }
+    }
+    for _ in 0..100 {
+        node.now_us += 10_000;
+        node.node.tick(1, node.now_us); // each writes a slice of the snapshot
+        node.drive();
+    }
+    let raft = node.node.raft();
+    assert_eq!(raft.snapshot().index.0 - raft.log().base().index.0, LOG_ENTRIES_DEFAULT / 2);
 }
 
 #[test]

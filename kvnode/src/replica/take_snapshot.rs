@@ -4,6 +4,7 @@
 //! slice; at four times the limit the leader refuses writes.
 
 use data::StoreError;
+use raft::Index;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
@@ -28,12 +29,15 @@ impl Replica {
 
     /// Whether the log is longer than `times` its limit.
     fn log_is_longer_than(&self, times: u64, state: &State) -> bool {
-        let entries_max = match (self.config.max_log_entries, self.config.max_log_bytes) {
-            (None, MaxLogBytes::Default) => Some(LOG_ENTRIES_DEFAULT.max(state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS)),
-            (max, _) => max,
-        };
+        let entries_max = self.config.max_log_entries.or_else(|| self.default_entries_max(state));
         self.store.log_bytes() > self.config.max_log_bytes.limit(self.store.snapshot()).saturating_mul(times)
             || entries_max.is_some_and(|max| self.store.log_entries() >= max.saturating_mul(times))
+    }
+
+    /// The default limit of entries. `None`: the operator has set a limit of entries or bytes.
+    fn default_entries_max(&self, state: &State) -> Option<u64> {
+        let is_default = self.config.max_log_entries.is_none() && self.config.max_log_bytes == MaxLogBytes::Default;
+        is_default.then(|| LOG_ENTRIES_DEFAULT.max(state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS))
     }
 
     fn is_snapshot_due(&self, state: &State) -> bool {
@@ -77,7 +81,7 @@ impl Replica {
             self.snapshot_had_room();
             self.sender.trust(self.clock.now_us);
             self.use_newest_snapshot();
-            return self.compact().map(|()| true);
+            return self.compact(state).map(|()| true);
         }
         self.own_snapshot.taking = Some(taking);
         if sliced == SliceStatus::CutOff || !self.store.snapshot_in_progress() {
@@ -138,9 +142,13 @@ impl Replica {
 
     /// Deletes the log up to the snapshot, except for a tail: half the limit for followers that are a little behind, and the entries after an older
     /// snapshot that is being sent, if they are within the limit.
-    pub(crate) fn compact(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
         let limit = self.config.max_log_bytes.limit(self.store.snapshot());
         let mut to = self.store.tail_start(limit / 2);
+        if let Some(entries_max) = self.default_entries_max(state) {
+            // Each entry needs 40 bytes of memory, and time at a start.
+            to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(entries_max / 2)));
+        }
         if let Some(pinned) = self.sender.pinned()
             && pinned.index < to
             && self.store.tail_start(limit) <= pinned.index
