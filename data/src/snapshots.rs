@@ -72,8 +72,9 @@ impl SnapshotFiles {
         }
     }
 
-    pub(crate) fn has_leftovers(&self) -> bool {
-        !self.leftovers.is_empty()
+    /// Whether opening will delete a complete snapshot.
+    pub(crate) fn has_complete_leftover(&self) -> bool {
+        self.leftovers.iter().any(|leftover| !leftover.ends_with(TEMPORARY))
     }
 }
 

@@ -486,3 +486,19 @@ fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
     }
     assert!(log.disk.files().contains(&snapshot_path(older.meta.last)));
 }
+
+/// Opening would find the damage if it read the snapshot.
+#[test]
+fn a_start_reads_the_snapshot_only_once_although_an_unfinished_one_is_left() {
+    let mut log = Log::new();
+    for _ in 0..9 {
+        log.append(b"value");
+    }
+    let newest = take(&mut log.store, id(4, 1), &content(200_000));
+    log.store.begin_snapshot(SnapshotMeta { last: id(7, 1), time_ms: 70 }).expect("the disk is healthy");
+    log.disk.kill();
+    assert!(log.disk.files().contains(&(snapshot_path(id(7, 1)) + ".tmp")));
+    log.disk.flip(&snapshot_path(newest.meta.last), newest.len / 2, 1);
+    let (mut store, _) = Store::open(log.disk.clone(), &identity(), SMALL).expect("it reads only the header");
+    store.load_snapshot(|_| {}).expect_err("it is damaged");
+}
