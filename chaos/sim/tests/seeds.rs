@@ -145,7 +145,8 @@ fn keys_and_values_of_every_size_are_read_as_written() {
         longest_key = longest_key.max(report.longest_key);
         longest_value = longest_value.max(report.longest_value);
         too_long += report.too_long;
-        count >= share(30) && (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX) && too_long > 0
+        let has_longest = (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX) && too_long > 0;
+        count >= share(30) && (has_longest || effort::is_quick())
     });
     assert!(has_all, "longest key {longest_key}, longest value {longest_value}, {too_long} appends refused because of their length");
 }
@@ -171,13 +172,13 @@ fn transfers_between_accounts_lose_nothing_under_random_faults() {
 /// A follower's view is compared with the state at every position that it reaches.
 #[test]
 fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
-    run_profile(Profile::Registry, &[(|r| r.followed, 1_000)]);
+    run_profile(Profile::Registry, &[(|r| r.followed, share(1_000))]);
 }
 
 /// After every entry of the log, what each client has in its memory is compared with the state.
 #[test]
 fn reads_from_memory_are_never_out_of_date_under_random_faults() {
-    run_profile(Profile::Caches, &[(|r| r.cached_reads, 1_000), (|r| r.buffered_writes, 0)]);
+    run_profile(Profile::Caches, &[(|r| r.cached_reads, share(1_000)), (|r| r.buffered_writes, 0)]);
 }
 
 /// The only assumption about clocks: that of a client is at most 5 % slower than that of any node.
