@@ -69,8 +69,8 @@ struct Call {
 /// More than the two cores, because many tests mostly wait for disks, elections and timeouts.
 const THREADS: usize = 6;
 
-/// The test programs in `tests` directories that simulate clusters, and those that start real ones.
-const SIMULATE: [&str; 6] = ["labs", "regressions", "seeds", "sim", "trace", "world"];
+/// The test programs in `tests` directories that simulate clusters or disks, and those that start real clusters.
+const SIMULATE: [&str; 8] = ["labs", "regressions", "seeds", "sim", "trace", "world", "explore", "log"];
 const START_CLUSTERS: [&str; 2] = ["real", "whole"];
 
 /// Long runs of real processes whose subject the simulation or a unit test covers, too. Only `--full` runs these.
@@ -413,7 +413,7 @@ mod tests {
             assert!(programs.iter().any(|program| program == name), "{name} is among {programs:?}");
         }
         let [units, ..] = tiers(&BTreeSet::new()).expect("tiers");
-        for name in ["explore", "suite", "properties", "log"] {
+        for name in ["suite", "properties"] {
             assert!(units.calls[0].args.windows(2).any(|pair| pair == ["--test", name]), "{name} is in {:?}", units.calls[0].args);
         }
     }
