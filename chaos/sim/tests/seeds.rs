@@ -145,8 +145,7 @@ fn keys_and_values_of_every_size_are_read_as_written() {
         longest_key = longest_key.max(report.longest_key);
         longest_value = longest_value.max(report.longest_value);
         too_long += report.too_long;
-        let has_longest = (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX) && too_long > 0;
-        count >= share(30) && (has_longest || effort::is_quick())
+        count >= share(30) && (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX) && too_long > 0
     });
     assert!(has_all, "longest key {longest_key}, longest value {longest_value}, {too_long} appends refused because of their length");
 }
@@ -256,7 +255,7 @@ fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_fault
 
 #[test]
 fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
-    for seed in 1..=share(10) {
+    for seed in 1..=share(10).max(2) {
         let moved = Fault::Move { nodes: vec![2, 0, 1], exchange: seed % 2 == 0, down_us: vec![10_000 * seed; 3] };
         let report = run(&story(seed, [(3_000_000, moved)]));
         assert!(report.effects[Effect::AddressChanged] == 3 && report.effects[Effect::SeedAnswered] >= 2, "{report:?}");

@@ -143,7 +143,7 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
     let outside = Outside::new();
     let before = outside.look();
     let [kvnode, with, seed] = up_words();
-    for round in effort::sample(0..16) {
+    for round in 0..effort::share(16).max(2) {
         let dir = place::directory();
         let dir = dir.path();
         let backend = if random.bool() { "--net=tun" } else { "--net=iptables" };
