@@ -105,7 +105,7 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u
     // So far only the headers of snapshots were read. Verify the newest before deleting an older one or replacing the log by it. Otherwise a damaged
     // snapshot would be noticed only after the rest of this copy was destroyed.
     if let Some(newest) = found.newest
-        && (!holds_snapshot || torn.is_some() || found.has_complete_leftover())
+        && (!holds_snapshot || torn.is_some() || found.has_usable_leftover())
     {
         snapshots::load(disk, cluster_id, newest.meta.last, |_, _| {})?;
     }

@@ -72,8 +72,8 @@ impl SnapshotFiles {
         }
     }
 
-    /// Whether opening will delete a complete snapshot.
-    pub(crate) fn has_complete_leftover(&self) -> bool {
+    /// Whether opening will delete a file that may be the last good copy. No start reads a `.tmp` file, so those do not count.
+    pub(crate) fn has_usable_leftover(&self) -> bool {
         self.leftovers.iter().any(|leftover| !leftover.ends_with(TEMPORARY))
     }
 }

@@ -140,8 +140,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Deletes the log up to the snapshot, except for a tail: half the limit for followers that are a little behind, and the entries after an older
-    /// snapshot that is being sent, if they are within the limit.
+    /// Deletes the log up to the snapshot, except for a tail for followers that are a little behind: half the limit of bytes, and at most half the default
+    /// limit of entries. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
         let limit = self.config.max_log_bytes.limit(self.store.snapshot());
         let mut to = self.store.tail_start(limit / 2);
