@@ -15,6 +15,7 @@ const DATA_BYTES_MAX: u32 = 32 << 20;
 /// Bytes in flight on each connection while the keys are created.
 const FILL_BYTES_MAX: usize = 64 << 10;
 const OVERLOAD_DEPTH: usize = 32;
+const RESTARTS: usize = 5;
 
 /// A place on a curve: its value on the axis, the number of nodes, and the calls.
 type Step = (u32, usize, Point);
@@ -29,12 +30,16 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
 
     let mut report = Report::begin(options.rounds.unwrap_or(1), options.seconds)?;
     report.line("![Calls per second by clients, bytes per value, keys and nodes](growth.svg)\n");
-    report.line("| | | puts | gets | peak memory of a node |\n|---|---:|---:|---:|---:|");
+    report.line("| | | puts | gets | peak memory of a node | restart |\n|---|---:|---:|---:|---:|---:|");
     let mut charts = Vec::new();
     for (title, steps) in [("clients", &clients[..]), ("bytes per value", &bytes), ("keys", &keys), ("nodes", &nodes)] {
-        charts.push(curve(options, title, steps, &mut report).await?);
+        if options.curve.as_ref().is_none_or(|name| title.starts_with(name)) {
+            charts.push(curve(options, title, steps, &mut report).await?);
+        }
     }
-    overload(options, &mut report).await?;
+    if options.curve.is_none() {
+        overload(options, &mut report).await?;
+    }
     if options.write {
         chart::draw(&charts, &in_repository("docs/growth.svg"))?;
     }
@@ -46,7 +51,7 @@ async fn curve(options: &Options, title: &'static str, steps: &[Step], report: &
     // Steps with the same nodes and values share a cluster, so that no key is created twice.
     for steps in steps.chunk_by(|(_, nodes, point), (_, next_nodes, next)| nodes == next_nodes && point.value_len == next.value_len) {
         let (_, nodes, _) = steps[0];
-        let (cluster, mut keys) = (Kvraft::start(&options.programs, nodes, |_| ())?, 0);
+        let (mut cluster, mut keys) = (Kvraft::start(&options.programs, nodes, |_| ())?, 0);
         for &(x, _, point) in steps {
             let depth = (FILL_BYTES_MAX / point.value_len).clamp(1, 64);
             cluster.run(Point { connections: 16, depth, ..point }, Plan::Calls(keys..point.keys)).await?;
@@ -54,11 +59,22 @@ async fn curve(options: &Options, title: &'static str, steps: &[Step], report: &
             let both = [point, Point { operation: Operation::Get, ..point }];
             let [puts, gets] = in_turns(&cluster, both, options.rounds.unwrap_or(1), options.seconds).await?;
             let memory = cluster.resident_mib_max()?;
-            report.line(&format!("| {title} | {} | {} | {} | {memory} MiB |", chart::label(x), summary(&puts), summary(&gets)));
+            let restart_s = restart_seconds(&mut cluster).await?;
+            let calls = format!("{} | {}", summary(&puts), summary(&gets));
+            report.line(&format!("| {title} | {} | {calls} | {memory} MiB | {restart_s:.2} s |", chart::label(x)));
             chart.points.push((x, [puts, gets].map(|runs| median(runs.iter().map(|run| run.per_second)))));
         }
     }
     Ok(chart)
+}
+
+/// The median of several restarts.
+async fn restart_seconds(cluster: &mut Kvraft) -> Result<f64> {
+    let mut seconds = Vec::new();
+    for _ in 0..RESTARTS {
+        seconds.push(cluster.restart_follower().await?.as_secs_f64());
+    }
+    Ok(median(seconds.into_iter()))
 }
 
 async fn overload(options: &Options, report: &mut Report) -> Result<()> {

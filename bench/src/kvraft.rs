@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use nodes::Node;
@@ -45,7 +46,11 @@ impl Kvraft {
             let first_call = CallId { session, birth_index: leader.applied_index, seq: 1, first_unanswered: 1 };
             connections.push((connect(&leader.client_addr).await?, Session { first_call, command: Vec::new() }));
         }
-        Load::run(point, plan, connections, pipeline::client).await
+        let figures = Load::run(point, plan, connections, pipeline::client).await?;
+        if figures.errors > 0 {
+            self.nodes.iter().for_each(|node| eprintln!("the log of {}:{}", node.name, node.log_end(5)));
+        }
+        Ok(figures)
     }
 
     /// Waits for a leader that serves. Fails if any node is down, because the others would be faster without it.
@@ -56,6 +61,20 @@ impl Kvraft {
                 all.push(status(&node.client_addr).await.with_context(|| format!("{} does not answer:{}", node.name, node.log_end(5)))?);
             }
             all.into_iter().find(|status| status.role == RoleName::Leader && status.formed).context("kvraft has no leader")
+        })
+        .await
+    }
+
+    /// Kills a follower and starts it again. Returns the time from its start until it has answered a linearizable get.
+    pub(crate) async fn restart_follower(&mut self) -> Result<Duration> {
+        let leader = self.leader().await?;
+        let node = self.nodes.iter_mut().find(|node| node.client_addr != leader.client_addr).context("no follower")?;
+        node.kill()?;
+        let started = Instant::now();
+        node.start(node.run_command(), nodes::spawn)?;
+        wait_for(async || match call(&node.client_addr, &Request::Get { key: b"key" }).await? {
+            Reply::Value { .. } => Ok(started.elapsed()),
+            other => bail!("{other:?}"),
         })
         .await
     }
@@ -82,16 +101,22 @@ async fn connect(address: &str) -> Result<Connection> {
     }
 }
 
-async fn status(address: &str) -> Result<NodeStatus> {
+/// One request on a connection of its own.
+async fn call(address: &str, request: &Request<'_>) -> Result<Reply> {
     let mut connection = connect(address).await?;
-    wire::encode_request(1, &Request::Status, &mut connection.output);
+    wire::encode_request(1, request, &mut connection.output);
     loop {
         connection.exchange().await?;
-        match connection.input.next()?.map(wire::decode_reply).transpose()? {
-            Some((_, Reply::Status(status))) => return Ok(*status),
-            Some((_, other)) => bail!("{other:?}"),
-            None => {}
+        if let Some(frame) = connection.input.next()? {
+            return Ok(wire::decode_reply(frame)?.1);
         }
+    }
+}
+
+async fn status(address: &str) -> Result<NodeStatus> {
+    match call(address, &Request::Status).await? {
+        Reply::Status(status) => Ok(*status),
+        other => bail!("{other:?}"),
     }
 }
 

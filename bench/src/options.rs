@@ -31,6 +31,9 @@ pub(crate) struct Options {
     /// Measure kvraft with more and more clients, bytes, keys and nodes, and under overload
     #[arg(long, group = "job")]
     pub(crate) growth: bool,
+    /// With --growth: only this curve
+    #[arg(long, value_name = "NAME", value_parser = ["clients", "bytes", "keys", "nodes"], requires = "growth", conflicts_with = "write")]
+    pub(crate) curve: Option<String>,
     /// Where the curve of keys ends
     #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = value_parser!(u32).range(10_000..))]
     pub(crate) keys_max: u32,

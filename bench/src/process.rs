@@ -10,6 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Long enough for a node under valgrind on a busy machine.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Short, because the time of a restart is measured in such steps.
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// Dropping it kills the process.
 pub(crate) struct Process(Child);
@@ -47,7 +49,7 @@ pub(crate) async fn wait_for<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         match timeout(WAIT_MAX, attempt()).await? {
-            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(100)).await,
+            Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
             result => return result,
         }
     }
