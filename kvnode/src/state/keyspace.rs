@@ -186,8 +186,8 @@ impl Keyspace {
     /// Adds a key from a snapshot. Returns false if it is out of order, or if its lease does not exist.
     pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
         let KeyImage { key, value, version, modified } = *image;
-        let slot = Slot { value: NewValue { kept_len: 0, added: value }, checksum: crc32c(value), version, modified, lease };
-        let is_valid = lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.push(key, slot);
+        let slot = Slot { value, checksum: crc32c(value), version, modified, lease };
+        let is_valid = lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.push(key, &slot);
         if is_valid {
             self.leases.moved(key, None, lease);
             self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums(key), &slot, value.len()));

@@ -30,6 +30,7 @@ const CHECKSUM_OFFSET: usize = size_of::<u32>();
 const VERSION_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
 const MODIFIED_OFFSET: usize = VERSION_OFFSET + size_of::<u64>();
 const LEASE_OFFSET: usize = MODIFIED_OFFSET + size_of::<u64>();
+const LEASED_KEY_OFFSET: usize = LEASE_OFFSET + size_of::<u64>();
 
 #[derive(Default)]
 pub(super) struct Leaf {
@@ -92,16 +93,29 @@ impl Leaf {
         self.resize(number, len);
         let record = &mut self.records[old.start..][..len];
         assert!(slot.value.kept_len == 0 || key_range(record).start == key_offset, "an append keeps the lease");
-        LE::write_u32(record, u32::try_from(2 * key.len()).expect("at most KEY_LEN_MAX") + u32::from(slot.lease.is_some()));
-        LE::write_u32(&mut record[CHECKSUM_OFFSET..], slot.checksum);
-        LE::write_u64(&mut record[VERSION_OFFSET..], slot.version);
-        LE::write_u64(&mut record[MODIFIED_OFFSET..], slot.modified.0);
-        if let Some(lease) = slot.lease {
-            LE::write_u64(&mut record[LEASE_OFFSET..], lease.0.get());
-        }
+        record[..key_offset].copy_from_slice(&header(key, slot)[..key_offset]);
         record[key_offset..][..key.len()].copy_from_slice(key);
         record[len - slot.value.added.len()..].copy_from_slice(slot.value.added);
         true
+    }
+
+    /// Adds a record after all others. Returns false, and changes nothing, if the leaf would be too long.
+    pub(super) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
+        let (offset, key_offset) = (self.records.len(), key_offset(slot.lease.is_some()));
+        if offset > 0 && offset + key_offset + key.len() + slot.value.len() > LEAF_LEN_MAX {
+            return false;
+        }
+        self.places.push(Place { key_hash: key_hash(key), offset: to_u16(offset) });
+        self.records.extend_from_slice(&header(key, slot)[..key_offset]);
+        self.records.extend_from_slice(key);
+        self.records.extend_from_slice(slot.value);
+        true
+    }
+
+    /// Frees the spare memory of this full leaf. Returns an empty one with room for the same records, since the next are often alike.
+    pub(super) fn begin_next(&mut self) -> Leaf {
+        self.shrink_to_fit();
+        Leaf { places: Vec::with_capacity(self.count()), records: Vec::with_capacity(self.records.len().min(LEAF_LEN_MAX)) }
     }
 
     pub(super) fn remove(&mut self, number: usize) {
@@ -118,14 +132,13 @@ impl Leaf {
         let offset = self.offset(number);
         let mut right = Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
         right.places.iter_mut().for_each(|place| place.offset -= to_u16(offset));
-        self.places.shrink_to_fit();
-        self.records.shrink_to_fit();
+        self.shrink_to_fit();
         right
     }
 
-    /// Allocates at once for a leaf that will be filled.
-    pub(super) fn reserve(&mut self) {
-        self.records.reserve_exact(LEAF_LEN_MAX.saturating_sub(self.records.len()));
+    fn shrink_to_fit(&mut self) {
+        self.places.shrink_to_fit();
+        self.records.shrink_to_fit();
     }
 
     #[cfg(test)]
@@ -171,6 +184,17 @@ impl Leaf {
     }
 }
 
+/// The fields before the key. Without a lease, only the beginning counts.
+fn header<V>(key: &[u8], slot: &Slot<V>) -> [u8; LEASED_KEY_OFFSET] {
+    let mut header = [0; LEASED_KEY_OFFSET];
+    LE::write_u32(&mut header, u32::try_from(2 * key.len()).expect("at most KEY_LEN_MAX") + u32::from(slot.lease.is_some()));
+    LE::write_u32(&mut header[CHECKSUM_OFFSET..], slot.checksum);
+    LE::write_u64(&mut header[VERSION_OFFSET..], slot.version);
+    LE::write_u64(&mut header[MODIFIED_OFFSET..], slot.modified.0);
+    LE::write_u64(&mut header[LEASE_OFFSET..], slot.lease.map_or(0, |lease| lease.0.get()));
+    header
+}
+
 fn key_range(record: &[u8]) -> Range<usize> {
     let first_field = LE::read_u32(record) as usize;
     let start = key_offset(first_field % 2 == 1);
@@ -178,7 +202,7 @@ fn key_range(record: &[u8]) -> Range<usize> {
 }
 
 fn key_offset(has_lease: bool) -> usize {
-    LEASE_OFFSET + if has_lease { size_of::<u64>() } else { 0 }
+    if has_lease { LEASED_KEY_OFFSET } else { LEASE_OFFSET }
 }
 
 fn key_hash(key: &[u8]) -> u16 {

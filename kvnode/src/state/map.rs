@@ -52,17 +52,18 @@ impl Map {
     }
 
     /// Adds a key to a map that is being loaded. Returns false unless it is greater than all others.
-    pub(crate) fn push(&mut self, key: &[u8], slot: Slot<NewValue<'_>>) -> bool {
-        let leaf = self.leaves.values_mut().next_back().expect(HAS_FIRST_LEAF);
+    pub(crate) fn push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
+        let leaf = self.leaves.last_entry().expect(HAS_FIRST_LEAF).into_mut();
         if leaf.count() > 0 && key <= leaf.key(leaf.count() - 1) {
             return false;
         }
-        leaf.reserve();
-        if leaf.try_write(Err(leaf.count()), key, &slot) {
-            self.count += 1;
-        } else {
-            self.write(key, |_| slot);
+        if !leaf.try_push(key, slot) {
+            let mut next = leaf.begin_next();
+            assert!(next.try_push(key, slot), "an empty leaf takes any record");
+            let separator = separator(leaf.key(leaf.count() - 1), key);
+            self.leaves.insert(separator, next);
         }
+        self.count += 1;
         true
     }
 
@@ -160,7 +161,7 @@ fn separator(left: &[u8], right: &[u8]) -> Key {
 
 #[cfg(test)]
 mod tests {
-    use proptest::collection::vec;
+    use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
     use raft::Index;
     use wire::LeaseId;
@@ -211,6 +212,19 @@ mod tests {
         }
     }
 
+    proptest! {
+        #[test]
+        fn a_loaded_map_has_its_keys_and_little_spare_memory(lens in btree_map(keys(), lens(), 0..100)) {
+            let (mut map, bytes) = (Map::default(), vec![1; 70_000]);
+            let slot_of = |len: usize| Slot { lease: (len % 2 == 1).then(|| LeaseId::granted_at(Index(1))), ..slot(&[]).with(&bytes[..len]) };
+            assert!(lens.iter().all(|(key, len)| map.push(key, &slot_of(*len))));
+            assert!(lens.iter().all(|(key, len)| map.get(key) == Some(slot_of(*len))));
+            assert!(map.iter_from(Unbounded).map(|(key, _)| key).eq(lens.keys()));
+            let needed: usize = lens.iter().map(|(key, len)| 2 * key.len() + len + 110).sum();
+            assert!(map.allocated_len() < needed + 2 * LEAF_LEN_MAX, "{} bytes for {needed}", map.allocated_len());
+        }
+    }
+
     #[test]
     fn keys_take_little_memory_in_any_order_and_none_after_their_removal() {
         const COUNT: usize = 10_000;
@@ -230,7 +244,7 @@ mod tests {
     fn a_map_is_loaded_only_in_order_and_freed_in_slices() {
         let mut map = Map::default();
         for key in 1..=100 {
-            assert_eq!([key, key, key - 1].map(|key| map.push(&[key], slot(&[0; 3000]))), [true, false, false]);
+            assert_eq!([key, key, key - 1].map(|key| map.push(&[key], &slot(&[]).with(&[0; 3000]))), [true, false, false]);
         }
         assert_eq!((map.drop_some(60), map.count(), map.drop_some(60)), (true, 40, false));
     }
