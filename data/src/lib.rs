@@ -52,7 +52,6 @@ mod segment_name; // names of segments
 mod spare; // the next segment, prepared in advance
 mod starts; // the last starts of the node
 mod store; // the log of a running node
-mod terms; // the term of each entry
 
 mod snapshot; // the format of a snapshot
 mod snapshots; // the snapshot files of a node

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
-use raft::{ClusterId, CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveToken, Start};
+use raft::{ClusterId, CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveToken, Start, Terms};
 
 use crate::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::cache::Cache;
@@ -23,7 +23,6 @@ use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 use crate::snapshots::{Snapshots, is_no_space};
 use crate::spare::Spare;
 use crate::starts;
-use crate::terms::Terms;
 
 /// Encoded length of term and vote, as counted by `log_bytes`.
 const HARD_STATE_LEN: u64 = 16;

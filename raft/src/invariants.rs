@@ -1,7 +1,6 @@
 //! Invariants of a node, for each state and for each change. The idea is from LogCabin's `RaftConsensusInvariants.cc`. Tests and the simulator check
 //! them after each input. A violation is a bug, so it stops the program.
 
-use crate::entry::EntryMeta;
 use crate::raft::Raft;
 use crate::role::{Role, RoleName};
 use crate::types::{EntryId, HardState, Index, Term};
@@ -60,8 +59,8 @@ impl Raft {
         assert!(applied_index <= handed_out, "applied to {applied_index}, but handed out only to {handed_out}");
         assert!(last.term <= term, "the log ends in {}, ahead of {term}", last.term);
 
-        let uncommitted = self.log.from(commit_index.next());
-        assert!(uncommitted.is_sorted_by_key(|entry| entry.term), "terms fall along the log after {commit_index}");
+        let uncommitted = || self.log.from(commit_index.next());
+        assert!(uncommitted().is_sorted_by_key(|entry| entry.term), "terms fall along the log after {commit_index}");
 
         match &self.role {
             Role::Follower(follower) => {
@@ -78,7 +77,7 @@ impl Raft {
                 let noop_term = self.log.term_at(leader.noop_index);
                 let is_compacted = leader.noop_index < base.index;
                 assert!(is_compacted || noop_term == Some(term), "the no-op at {} is gone", leader.noop_index);
-                let own: usize = uncommitted.iter().filter(|entry| entry.term == term).map(EntryMeta::encoded_len).sum();
+                let own: usize = uncommitted().filter(|entry| entry.term == term).map(|entry| entry.encoded_len()).sum();
                 assert_eq!(leader.uncommitted_bytes, own, "uncommitted bytes are miscounted");
                 let mut peers = self.membership.members().filter(|member| *member != self.config.id);
                 let counted = peers.try_fold(0, |count, peer| leader.progress.contains_key(&peer).then_some(count + 1));

@@ -44,6 +44,7 @@ mod coverage; // names for rare paths, for tests
 mod entry; // entries and their encoding
 mod limits; // limits, with their reasons
 mod message; // messages between nodes
+mod terms; // the term of each entry
 mod types; // Term, Index, NodeId, EntryId
 
 // Parts of a node.
@@ -82,5 +83,6 @@ pub use raft::{Config, Raft, Recovered};
 pub use ready::{Ready, Released, Save, SaveToken};
 pub use replication::ProposeError;
 pub use role::{ElectionReason, RoleName};
+pub use terms::Terms;
 pub use transfer::TransferError;
 pub use types::{ClusterId, DiskId, EntryId, HardState, Incarnation, Index, NodeId, Start, TERM_AND_INDEX_LIMIT, Term};

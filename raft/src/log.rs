@@ -7,10 +7,12 @@
 //! Truncation lowers all marks. So a finished save cannot mark entries as stable that were overwritten while it ran: `saving` is below them, and the
 //! new entries belong to the next save. Compaction raises the base, never beyond `stable`; a snapshot covers the dropped entries.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use crate::entry::EntryMeta;
+use crate::entry::{EntryKind, EntryMeta};
+use crate::terms::Terms;
 use crate::types::{EntryId, Index, Term};
 
 /// The log without payloads.
@@ -18,10 +20,9 @@ use crate::types::{EntryId, Index, Term};
 pub struct LogPositions {
     /// The entry before the first: (0, t0), or the last one that a snapshot covers.
     base: EntryId,
-    /// Consecutive. The first `dropped` are at or below the base, and the next one is `base + 1`.
-    metas: Vec<EntryMeta>,
-    /// Compacted entries that are still in `metas`: removing them at every compaction would move the whole rest each time.
-    dropped: usize,
+    terms: Terms,
+    /// Length and kind of each entry after the base. A log may have a million, so their indexes and terms are not repeated here.
+    payloads: VecDeque<(u32, EntryKind)>,
     /// The last entry on disk.
     stable: Index,
     /// The last entry handed to a save.
@@ -33,13 +34,10 @@ pub struct LogPositions {
 impl LogPositions {
     /// A log read from disk, so all of it is stable.
     pub(crate) fn recovered(base: EntryId, entries: Vec<EntryMeta>) -> LogPositions {
-        let mut before = base;
-        for entry in &entries {
-            assert_eq!(entry.index, before.index.next(), "recovered entries have a gap after {before}");
-            assert!(before.term <= entry.term, "recovered entries fall from {before} to {}", entry.id());
-            before = entry.id();
-        }
-        LogPositions { base, metas: entries, dropped: 0, stable: before.index, saving: before.index, unsaved_bytes: 0 }
+        let payloads = VecDeque::with_capacity(entries.len());
+        let mut log = LogPositions { base, terms: Terms::new(base), payloads, stable: base.index, saving: base.index, unsaved_bytes: 0 };
+        entries.into_iter().for_each(|entry| log.append(entry));
+        LogPositions { stable: log.last_index(), saving: log.last_index(), unsaved_bytes: 0, ..log }
     }
 
     /// The entry before the first one.
@@ -54,12 +52,12 @@ impl LogPositions {
 
     /// The index of the last entry.
     pub fn last_index(&self) -> Index {
-        Index(self.base.index.0 + self.held().len() as u64)
+        Index(self.base.index.0 + self.payloads.len() as u64)
     }
 
     /// The last entry, or the base of an empty log.
     pub fn last(&self) -> EntryId {
-        self.held().last().map_or(self.base, EntryMeta::id)
+        EntryId { index: self.last_index(), term: self.terms.last() }
     }
 
     /// The last index on disk. This node may acknowledge and apply entries up to it.
@@ -74,17 +72,18 @@ impl LogPositions {
 
     /// `None` before the base and after the last entry.
     pub fn term_at(&self, index: Index) -> Option<Term> {
-        if index == self.base.index { Some(self.base.term) } else { self.meta(index).map(|meta| meta.term) }
+        (self.base.index..=self.last_index()).contains(&index).then(|| self.terms.at(index))
     }
 
     /// The entry at `index`.
-    pub fn meta(&self, index: Index) -> Option<&EntryMeta> {
-        self.held().get(self.offset(index)?)
+    pub fn meta(&self, index: Index) -> Option<EntryMeta> {
+        let &(payload_len, kind) = self.payloads.get(self.offset(index)?)?;
+        Some(EntryMeta { index, term: self.terms.at(index), payload_len, kind })
     }
 
     /// Entries from `first` on, or all if `first` was compacted.
-    pub fn from(&self, first: Index) -> &[EntryMeta] {
-        self.offset(first.max(self.first_index())).and_then(|offset| self.held().get(offset..)).unwrap_or(&[])
+    pub fn from(&self, first: Index) -> impl Iterator<Item = EntryMeta> {
+        (first.max(self.first_index()).0..=self.last_index().0).map(|index| self.meta(Index(index)).expect("it is in the log"))
     }
 
     /// The last entry at or before `index` with a term of at most `term`, or the base. `None` if it would be below the base. Terms never decrease
@@ -93,10 +92,8 @@ impl LogPositions {
         if index < self.base.index || term < self.base.term {
             return None;
         }
-        let held = self.held();
-        let within = &held[..self.offset(index.next()).unwrap_or(0).min(held.len())];
-        let count = within.partition_point(|meta| meta.term <= term);
-        Some(count.checked_sub(1).map_or(self.base, |at| within[at].id()))
+        let index = index.min(self.terms.first_above(term).map_or(self.last_index(), Index::prev));
+        Some(EntryId { index, term: self.terms.at(index) })
     }
 
     /// Whether the log has this very entry, or it is the base.
@@ -119,34 +116,33 @@ impl LogPositions {
         assert_eq!(meta.index, last.index.next(), "appended {} after {last}", meta.id());
         assert!(last.term <= meta.term, "terms fall from {last} to {}", meta.id());
         self.unsaved_bytes += meta.encoded_len();
-        self.metas.push(meta);
+        self.terms.push(meta.index, meta.term);
+        self.payloads.push_back((meta.payload_len, meta.kind));
     }
 
     /// Removes `from` and all later entries.
     pub(crate) fn truncate(&mut self, from: Index) {
         let Some(offset) = self.offset(from) else { panic!("cannot cut at {from}, the base is {}", self.base) };
-        self.metas.truncate(self.dropped + offset);
+        self.payloads.truncate(offset);
+        self.terms.truncate(from);
         self.stable = self.stable.min(from.prev());
         self.saving = self.saving.min(from.prev());
-        self.unsaved_bytes = self.from(self.saving.next()).iter().map(EntryMeta::encoded_len).sum();
+        self.unsaved_bytes = self.from(self.saving.next()).map(|entry| entry.encoded_len()).sum();
     }
 
-    /// Removes all entries up to `to`, which becomes the base. The amortised cost is proportional to what it removes.
+    /// Removes all entries up to `to`, which becomes the base.
     pub(crate) fn compact(&mut self, to: Index) {
         assert!(to <= self.stable, "cannot compact to {to}: only {} is on disk", self.stable);
         let Some(term) = self.term_at(to) else { panic!("cannot compact to {to}: the base is {}", self.base) };
-        self.dropped += usize::try_from(to.0 - self.base.index.0).expect("the entries are in memory");
+        self.payloads.drain(..usize::try_from(to.0 - self.base.index.0).expect("the entries are in memory"));
+        self.payloads.shrink_to_fit(); // a ring would in time use all of its spare memory
+        self.terms.forget_below(to);
         self.base = EntryId { index: to, term };
-        if self.held().len() <= self.dropped {
-            self.metas.drain(..core::mem::take(&mut self.dropped));
-            // Free memory, except for what the log will soon need again.
-            self.metas.shrink_to(2 * self.metas.len());
-        }
     }
 
     /// The entries for the next save.
     pub(crate) fn start_save(&mut self) -> Vec<EntryMeta> {
-        let entries = self.from(self.saving.next()).to_vec();
+        let entries = self.from(self.saving.next()).collect();
         self.saving = self.last_index();
         self.unsaved_bytes = 0;
         entries
@@ -159,13 +155,9 @@ impl LogPositions {
 
     /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks): hashes the content, not its layout in memory.
     pub(crate) fn hash_held(&self, hasher: &mut impl Hasher) {
-        let LogPositions { base, metas: _, dropped: _, stable, saving, unsaved_bytes: _ } = self;
-        (base, self.held(), stable, saving).hash(hasher);
-    }
-
-    /// The entries after the base.
-    fn held(&self) -> &[EntryMeta] {
-        &self.metas[self.dropped..]
+        let LogPositions { base, terms: _, payloads, stable, saving, unsaved_bytes: _ } = self;
+        (base, payloads.len(), stable, saving).hash(hasher);
+        self.from(self.first_index()).for_each(|entry| entry.hash(hasher));
     }
 
     fn offset(&self, index: Index) -> Option<usize> {
@@ -176,7 +168,6 @@ impl LogPositions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::EntryKind;
 
     fn meta(index: u64, term: u64) -> EntryMeta {
         EntryMeta { index: Index(index), term: Term(term), payload_len: 6, kind: EntryKind::Command }
@@ -255,11 +246,10 @@ mod tests {
                     log.append(meta(41, 9));
                 }
                 assert_eq!((log.base(), log.last(), log.stable_index()), (fresh.base(), fresh.last(), fresh.stable_index()));
-                assert_eq!(log.from(log.first_index()), fresh.from(fresh.first_index()));
+                assert!(log.from(Index(0)).eq(fresh.from(Index(0))), "compacted to {to} by {step}");
                 assert!((0..=42).map(Index).all(|index| log.term_at(index) == fresh.term_at(index)), "compacted to {to} by {step}");
                 assert_eq!(log.unsaved_bytes(), 30);
                 log.truncate(Index(41));
-                assert!(log.dropped <= log.held().len(), "{} entries are held, and {} that were dropped", log.held().len(), log.dropped);
             }
         }
     }

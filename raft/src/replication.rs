@@ -317,8 +317,8 @@ impl Raft {
         let term = self.hard_state.term;
         if let Role::Leader(leader) = &mut self.role {
             let count = index.0 - self.commit_index.0;
-            let committed = self.log.from(self.commit_index.next()).iter().zip(0..count).map(|(entry, _)| entry);
-            leader.uncommitted_bytes -= committed.filter(|entry| entry.term == term).map(EntryMeta::encoded_len).sum::<usize>();
+            let committed = self.log.from(self.commit_index.next()).zip(0..count).map(|(entry, _)| entry);
+            leader.uncommitted_bytes -= committed.filter(|entry| entry.term == term).map(|entry| entry.encoded_len()).sum::<usize>();
         }
         self.commit_index = index;
         self.replaced.committed(index);
@@ -346,7 +346,7 @@ fn next_append(progress: &mut Progress, log: &LogPositions, config: &Config) -> 
                 break;
             }
             bytes += entry.encoded_len();
-            entries.push(*entry);
+            entries.push(entry);
         }
     }
     progress.sent(Index(prev_index.0 + entries.len() as u64), bytes);

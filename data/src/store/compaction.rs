@@ -10,7 +10,7 @@
 //! finds that the snapshot does not fit to the log, and installs it. After a later crash, the base batch makes recovery ignore the old segments. The
 //! base batch goes after the last batch like any other: a new segment would first have to be filled with zeros, and on a full disk there may be none.
 
-use raft::{EntryId, HardState, Index};
+use raft::{EntryId, HardState, Index, Terms};
 
 use crate::batch::{self, BatchFields};
 use crate::error::{OpenError, StoreError};
@@ -20,7 +20,6 @@ use crate::segment_name::SegmentName;
 use crate::snapshot::{SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::snapshots;
 use crate::store::{HARD_STATE_LEN, Store, io_error};
-use crate::terms::Terms;
 
 impl Store {
     /// Starts a snapshot of the state after `meta.last`. That entry is applied, and not older than the newest snapshot. Only one can be taken at a
@@ -30,7 +29,7 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.begin(&mut *store.disk, meta))
     }
 
-    /// Writes a slice of the content without waiting for the disk. Does nothing if the snapshot was aborted: see `snapshot_in_progress`.
+    /// Writes a slice of the content. Does nothing if the snapshot was aborted: see `snapshot_in_progress`.
     pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content))
     }
@@ -138,6 +137,7 @@ impl Store {
         }
         let end = self.position(to) + 1;
         let bytes: u64 = self.places.drain(..end).map(|place| u64::from(place.len)).sum();
+        self.places.shrink_to_fit(); // a ring would in time use all of its spare memory
         self.entry_bytes -= bytes;
         self.below_snapshot_bytes -= bytes;
         self.base = EntryId { index: to, term: self.terms.at(to) };

@@ -146,7 +146,7 @@ impl Replica {
         let limit = self.config.max_log_bytes.limit(self.store.snapshot());
         let mut to = self.store.tail_start(limit / 2);
         if let Some(entries_max) = self.default_entries_max(state) {
-            // Each entry needs 40 bytes of memory, and time at a start.
+            // Each entry needs 24 bytes of memory, and time at a start.
             to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(entries_max / 2)));
         }
         if let Some(pinned) = self.sender.pinned()

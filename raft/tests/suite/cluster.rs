@@ -190,7 +190,7 @@ impl Cluster {
 
     /// Terms along a node's log.
     pub(crate) fn terms(&self, node: u64) -> Vec<u64> {
-        self.raft(node).log().from(Index(1)).iter().map(|entry| entry.term.0).collect()
+        self.raft(node).log().from(Index(1)).map(|entry| entry.term.0).collect()
     }
 
     pub(crate) fn commit(&self, node: u64) -> u64 {

@@ -45,7 +45,7 @@ impl Service {
     fn log_bytes(&self, node: u64) -> u64 {
         let raft = self.cluster.raft(node);
         let entries = raft.log().from(raft.snapshot().index.next());
-        HARD_STATE_LEN + entries.iter().map(|entry| ENTRY_HEADER_LEN as u64 + u64::from(entry.payload_len)).sum::<u64>()
+        HARD_STATE_LEN + entries.map(|entry| ENTRY_HEADER_LEN as u64 + u64::from(entry.payload_len)).sum::<u64>()
     }
 
     /// The labs' service gets one entry at a time; ours may get several, and checks only once after them.

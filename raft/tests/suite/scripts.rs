@@ -146,7 +146,7 @@ impl Runner {
             "log" => {
                 for node in self.nodes_or_all(args)? {
                     let entries = self.cluster.raft(node).log().from(Index(1));
-                    let entries: Vec<String> = entries.iter().map(|entry| entry.id().to_string()).collect();
+                    let entries: Vec<String> = entries.map(|entry| entry.id().to_string()).collect();
                     let base = self.cluster.raft(node).log().base();
                     let base = if base == EntryId::default() { String::new() } else { format!(" (up to {base})") };
                     output.push_str(format!("n{node}:{base} {}", entries.join(" ")).trim_end());

@@ -1,46 +1,56 @@
 //! The term of each entry. Terms seldom change, so this keeps one entry for each run of the same term.
 
-use std::collections::VecDeque;
+use alloc::collections::VecDeque;
 
-use raft::{EntryId, Index, Term};
+use crate::types::{EntryId, Index, Term};
 
 /// The terms of all entries from the base on.
-#[derive(Debug)]
-pub(crate) struct Terms {
+#[derive(Clone, Debug)]
+pub struct Terms {
     /// The first entry of each run. The first run may begin below the base. Never empty.
     runs: VecDeque<EntryId>,
 }
 
 impl Terms {
-    pub(crate) fn new(base: EntryId) -> Terms {
+    /// The terms of an empty log that begins after `base`.
+    pub fn new(base: EntryId) -> Terms {
         Terms { runs: VecDeque::from([base]) }
     }
 
     /// Adds the entry at `index`.
-    pub(crate) fn push(&mut self, index: Index, term: Term) {
+    pub fn push(&mut self, index: Index, term: Term) {
         if self.last() != term {
             self.runs.push_back(EntryId { index, term });
         }
     }
 
-    pub(crate) fn last(&self) -> Term {
+    /// The term of the last entry, or of the base.
+    pub fn last(&self) -> Term {
         self.runs.back().map_or(Term(0), |run| run.term)
     }
 
-    /// `index` must be in the log, or the base.
-    pub(crate) fn at(&self, index: Index) -> Term {
+    /// The term of the entry at `index`, which must be in the log, or the base.
+    pub fn at(&self, index: Index) -> Term {
+        if let Some(last) = self.runs.back().filter(|last| last.index <= index) {
+            return last.term; // almost always
+        }
         let run = self.runs.partition_point(|run| run.index <= index).checked_sub(1);
         run.and_then(|run| self.runs.get(run)).map_or(Term(0), |run| run.term)
     }
 
+    /// The first entry with a higher term than this one, which is at least that of the base.
+    pub(crate) fn first_above(&self, term: Term) -> Option<Index> {
+        self.runs.get(self.runs.partition_point(|run| run.term <= term)).map(|run| run.index)
+    }
+
     /// Removes the entries from `first` on, which is above the base.
-    pub(crate) fn truncate(&mut self, first: Index) {
+    pub fn truncate(&mut self, first: Index) {
         let kept = self.runs.partition_point(|run| run.index < first);
         self.runs.truncate(kept);
     }
 
     /// Raises the base.
-    pub(crate) fn forget_below(&mut self, base: Index) {
+    pub fn forget_below(&mut self, base: Index) {
         let run = self.runs.partition_point(|run| run.index <= base);
         self.runs.drain(..run.saturating_sub(1));
     }
