@@ -3,6 +3,9 @@
 //! A snapshot is written in slices, under a name that ends in `.tmp`. A slice does not wait for the disk: the system only starts to write it, so that
 //! little is left to sync at the end. Then the file is synced and renamed, and the directory is synced. A full disk is no failure here, since the log
 //! is not affected: the unfinished file is deleted, and the caller may try again.
+//!
+//! A virtual disk may keep a whole snapshot in its cache until some file is synced. Usually the syncs of the log empty that cache. While the log is idle, the
+//! snapshot itself is synced every few MiB. Otherwise its last sync could take longer than an election timeout.
 
 use std::io;
 
@@ -11,7 +14,7 @@ use raft::{ClusterId, CoverageMarks, EntryId, TERM_AND_INDEX_LIMIT};
 use crate::disk::{Disk, File};
 use crate::error::{OpenError, StoreError};
 use crate::garbage::TEMPORARY;
-use crate::limits::SNAPSHOT_READ_LEN;
+use crate::limits::{SNAPSHOT_READ_LEN, SNAPSHOT_SYNC_LEN};
 use crate::replacement::NEW;
 use crate::snapshot::{
     SNAPSHOT_DIR, SNAPSHOT_HEADER_LEN, SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta,
@@ -170,7 +173,7 @@ impl Snapshots {
         self.taking.is_some()
     }
 
-    pub(crate) fn write(&mut self, disk: &mut dyn Disk, content: &[u8]) -> Result<(), StoreError> {
+    pub(crate) fn write(&mut self, disk: &mut dyn Disk, content: &[u8], is_log_idle: bool) -> Result<(), StoreError> {
         let Some(mut taking) = self.taking.take() else { return Ok(()) };
         let mut bytes = Vec::new();
         taking.encoder.push(content, &mut bytes);
@@ -179,7 +182,7 @@ impl Snapshots {
             self.taking = Some(taking);
             return Ok(());
         }
-        let written = append(&*taking.file, taking.len, &bytes);
+        let written = append(&*taking.file, taking.len, &bytes, is_log_idle);
         taking.len += bytes.len() as u64;
         if self.settle(disk, &path, "write", written)?.is_some() {
             self.taking = Some(taking);
@@ -193,7 +196,7 @@ impl Snapshots {
         let path = taking_path(meta.last);
         let mut bytes = Vec::new();
         encoder.finish(&mut bytes);
-        let written = append(&*file, len, &bytes).and_then(|()| file.sync());
+        let written = file.write_at(len, &bytes).and_then(|()| file.sync());
         if self.settle(disk, &path, "write", written)?.is_none() {
             return Ok(None);
         }
@@ -219,9 +222,9 @@ impl Snapshots {
         Ok(())
     }
 
-    pub(crate) fn write_incoming(&mut self, disk: &mut dyn Disk, bytes: &[u8]) -> Result<(), StoreError> {
+    pub(crate) fn write_incoming(&mut self, disk: &mut dyn Disk, bytes: &[u8], is_log_idle: bool) -> Result<(), StoreError> {
         let Some(mut incoming) = self.incoming.take() else { return Ok(()) };
-        let written = append(&*incoming.file, incoming.len, bytes);
+        let written = append(&*incoming.file, incoming.len, bytes, is_log_idle);
         if self.settle(disk, INCOMING, "write", written)?.is_some() {
             let missing = SNAPSHOT_HEADER_LEN - incoming.header.len();
             incoming.header.extend_from_slice(&bytes[..bytes.len().min(missing)]);
@@ -395,7 +398,12 @@ fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn File>> {
     }
 }
 
-fn append(file: &dyn File, len: u64, bytes: &[u8]) -> io::Result<()> {
+/// Adds bytes to a file of length `len`.
+fn append(file: &dyn File, len: u64, bytes: &[u8], is_log_idle: bool) -> io::Result<()> {
+    // Before the write: the disk has the earlier slices already, so this is short.
+    if is_log_idle && len / SNAPSHOT_SYNC_LEN < (len + bytes.len() as u64) / SNAPSHOT_SYNC_LEN {
+        file.sync()?;
+    }
     file.write_at(len, bytes)?;
     file.write_behind(len, bytes.len() as u64);
     Ok(())
@@ -436,7 +444,7 @@ mod tests {
             let mut bytes = Vec::new();
             SnapshotEncoder::new(cluster_id, SnapshotMeta { last, time_ms: 0 }).finish(&mut bytes);
             snapshots.begin_incoming(&mut disk, last).expect("it is healthy");
-            snapshots.write_incoming(&mut disk, &bytes).expect("it is healthy");
+            snapshots.write_incoming(&mut disk, &bytes, false).expect("it is healthy");
             let finished = snapshots.finish_incoming(&mut disk).expect("it is no failure");
             assert_eq!(finished.is_some(), is_taken_in, "{last}");
         }

@@ -31,7 +31,7 @@ impl Store {
 
     /// Writes a slice of the content. Does nothing if the snapshot was aborted: see `snapshot_in_progress`.
     pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content))
+        self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content, store.sealed))
     }
 
     /// Writes the rest, syncs it, and makes the snapshot the newest, durably. `trim_slice` deletes older ones. `None`: it was aborted because the
@@ -79,7 +79,7 @@ impl Store {
 
     /// Appends the next bytes of the file. Does nothing if the snapshot was aborted: see `incoming_len`.
     pub fn write_incoming(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes))
+        self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes, store.sealed))
     }
 
     /// The snapshot that is being received, and its length so far, from which to resume. `None` also if a full disk has aborted it.
