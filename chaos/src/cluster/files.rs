@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use clerk::MemberChange;
+use clerk::{ClerkError, MemberChange};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nodes::ProcessState;
 
@@ -136,7 +136,14 @@ impl Cluster {
             let name = name.clone();
             move |error: io::Error| Ending::Io.says(format!("{name}: cannot {what}: {error}"))
         };
-        let replaced = self.clerk_for(REPLACE_WAIT)?.change_members(change);
+        let (mut clerk, deadline) = (self.clerk_for(REPLACE_WAIT)?, Instant::now() + REPLACE_WAIT);
+        let replaced = loop {
+            match clerk.change_members(change.clone()) {
+                // A voter that waits for a slow sync does not answer. The leader has waited for some heartbeats, so this needs no pause.
+                Err(ClerkError::Declined { .. }) if Instant::now() < deadline => {}
+                replaced => break replaced,
+            }
+        };
         replaced.map_err(|error| Ending::Late.says(format!("{name} cannot become a new member: {error}")))?;
         effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
         std::fs::remove_dir_all(&dir).map_err(cannot("delete its directory"))?;
