@@ -130,12 +130,16 @@ impl LogPositions {
         self.unsaved_bytes = self.from(self.saving.next()).map(|entry| entry.encoded_len()).sum();
     }
 
-    /// Removes all entries up to `to`, which becomes the base.
+    /// Removes all entries up to `to`, which becomes the base. The amortised cost is proportional to what it removes.
     pub(crate) fn compact(&mut self, to: Index) {
         assert!(to <= self.stable, "cannot compact to {to}: only {} is on disk", self.stable);
         let Some(term) = self.term_at(to) else { panic!("cannot compact to {to}: the base is {}", self.base) };
-        self.payloads.drain(..usize::try_from(to.0 - self.base.index.0).expect("the entries are in memory"));
-        self.payloads.shrink_to_fit(); // a ring would in time use all of its spare memory
+        let count = usize::try_from(to.0 - self.base.index.0).expect("the entries are in memory");
+        self.payloads.drain(..count);
+        // A ring would in time use all of its spare memory. But shrinking moves the rest, so it must be rare.
+        if count > self.payloads.len() / 4 {
+            self.payloads.shrink_to_fit();
+        }
         self.terms.forget_below(to);
         self.base = EntryId { index: to, term };
     }

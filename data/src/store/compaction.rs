@@ -29,7 +29,7 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.begin(&mut *store.disk, meta))
     }
 
-    /// Writes a slice of the content. Does nothing if the snapshot was aborted: see `snapshot_in_progress`.
+    /// Writes a slice of the content; while the log is idle, some calls sync. Does nothing if the snapshot was aborted: see `snapshot_in_progress`.
     pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content, store.sealed))
     }
@@ -77,7 +77,7 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.begin_incoming(&mut *store.disk, last))
     }
 
-    /// Appends the next bytes of the file. Does nothing if the snapshot was aborted: see `incoming_len`.
+    /// Appends the next bytes of the file; while the log is idle, some calls sync. Does nothing if the snapshot was aborted: see `incoming_len`.
     pub fn write_incoming(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes, store.sealed))
     }
@@ -137,7 +137,10 @@ impl Store {
         }
         let end = self.position(to) + 1;
         let bytes: u64 = self.places.drain(..end).map(|place| u64::from(place.len)).sum();
-        self.places.shrink_to_fit(); // a ring would in time use all of its spare memory
+        // As in raft's log: a ring would in time use all of its spare memory.
+        if end > self.places.len() / 4 {
+            self.places.shrink_to_fit();
+        }
         self.entry_bytes -= bytes;
         self.below_snapshot_bytes -= bytes;
         self.base = EntryId { index: to, term: self.terms.at(to) };
