@@ -1,6 +1,6 @@
 //! The snapshot files of a node: one being taken, one being received, the newest complete one, and older ones to be deleted.
 //!
-//! A snapshot is written in slices, under a name that ends in `.tmp`. A slice does not wait for the disk: the system only starts to write it, so that
+//! A snapshot is written in slices, under a name that ends in `.tmp`. A slice seldom waits for the disk: the system only starts to write it, so that
 //! little is left to sync at the end. Then the file is synced and renamed, and the directory is synced. A full disk is no failure here, since the log
 //! is not affected: the unfinished file is deleted, and the caller may try again.
 //!

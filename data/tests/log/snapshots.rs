@@ -505,19 +505,23 @@ fn a_start_reads_the_snapshot_only_once_although_an_unfinished_one_is_left() {
 }
 
 #[test]
-fn a_long_snapshot_is_synced_in_parts_while_the_log_is_idle() {
-    let (mut log, last, slice) = (Log::new(), id(2, 1), content(1 << 20));
-    log.append(b"value");
-    log.store.seal().expect("the disk is healthy");
-    log.store.begin_snapshot(SnapshotMeta { last, time_ms: 0 }).expect("the disk is healthy");
-    log.store.begin_incoming(last).expect("the disk is healthy");
-    for _ in 0..=SNAPSHOT_SYNC_LEN >> 20 {
-        log.store.write_snapshot(&slice).expect("the disk is healthy");
-        log.store.write_incoming(&slice).expect("the disk is healthy");
-    }
-    log.disk.crash_keeping_names();
-    for path in [snapshot_path(last) + ".tmp", "snapshot/incoming.tmp".to_owned()] {
-        let synced_len = log.disk.content(&path).expect("its name was kept").len() as u64;
-        assert!(synced_len > SNAPSHOT_SYNC_LEN / 2, "{path}: {synced_len} bytes");
+fn a_long_snapshot_is_synced_in_parts_only_while_the_log_is_idle() {
+    for is_idle in [true, false] {
+        let (mut log, last, slice) = (Log::new(), id(2, 1), content(1 << 20));
+        log.append(b"value");
+        if is_idle {
+            log.store.seal().expect("the disk is healthy");
+        }
+        log.store.begin_snapshot(SnapshotMeta { last, time_ms: 0 }).expect("the disk is healthy");
+        log.store.begin_incoming(last).expect("the disk is healthy");
+        for _ in 0..=SNAPSHOT_SYNC_LEN >> 20 {
+            log.store.write_snapshot(&slice).expect("the disk is healthy");
+            log.store.write_incoming(&slice).expect("the disk is healthy");
+        }
+        log.disk.crash_keeping_names();
+        for path in [snapshot_path(last) + ".tmp", "snapshot/incoming.tmp".to_owned()] {
+            let synced_len = log.disk.content(&path).expect("its name was kept").len() as u64;
+            assert_eq!(synced_len > SNAPSHOT_SYNC_LEN / 2, is_idle, "{path}: {synced_len} bytes");
+        }
     }
 }
