@@ -13,7 +13,7 @@ use wire::{RoleName, SessionId, WriteOutcome, Written};
 use crate::load::{Call, Figures, Load, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
-use crate::process::{free_addresses, wait_for};
+use crate::process::{free_addresses, wait_for, wait_in_steps};
 
 pub(crate) struct Kvraft {
     pub(crate) nodes: Vec<Node>,
@@ -72,11 +72,11 @@ impl Kvraft {
         node.kill()?;
         let started = Instant::now();
         node.start(node.run_command(), nodes::spawn)?;
-        wait_for(async || match call(&node.client_addr, &Request::Get { key: b"key" }).await? {
+        let get = async || match call(&node.client_addr, &Request::Get { key: b"key" }).await? {
             Reply::Value { .. } => Ok(started.elapsed()),
             other => bail!("{other:?}"),
-        })
-        .await
+        };
+        wait_in_steps(Duration::from_millis(5), get).await.with_context(|| format!("{} does not serve:{}", node.name, node.log_end(5)))
     }
 
     /// The most resident memory that any node has had.

@@ -10,8 +10,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Long enough for a node under valgrind on a busy machine.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Short, because the time of a restart is measured in such steps.
-const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// Dropping it kills the process.
 pub(crate) struct Process(Child);
@@ -46,10 +44,15 @@ pub(crate) fn free_addresses(count: usize) -> Result<Vec<String>> {
 
 /// Repeats `attempt` until it succeeds.
 pub(crate) async fn wait_for<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    wait_in_steps(Duration::from_millis(100), attempt).await
+}
+
+/// The same with another pause between the attempts.
+pub(crate) async fn wait_in_steps<T>(pause: Duration, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         match timeout(WAIT_MAX, attempt()).await? {
-            Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+            Err(_) if Instant::now() < deadline => sleep(pause).await,
             result => return result,
         }
     }
