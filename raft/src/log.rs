@@ -238,6 +238,13 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_takes_eight_bytes_and_compaction_frees_them() {
+        let mut log = log((0, 0), &[1; 1000]);
+        log.compact(Index(900));
+        assert!(log.payloads.capacity() * size_of_val(&log.payloads[0]) <= 100 * 8);
+    }
+
+    #[test]
     fn a_compacted_log_equals_one_that_started_at_its_base() {
         // Compares with a log that was created with the later base, for every base and in steps of different size.
         let terms: Vec<u64> = (0..40).map(|at| 1 + at / 7).collect();

@@ -136,15 +136,13 @@ impl Cluster {
             let name = name.clone();
             move |error: io::Error| Ending::Io.says(format!("{name}: cannot {what}: {error}"))
         };
-        let (mut clerk, deadline) = (self.clerk_for(REPLACE_WAIT)?, Instant::now() + REPLACE_WAIT);
-        let replaced = loop {
-            match clerk.change_members(change.clone()) {
-                // A voter that waits for a slow sync does not answer. The leader has waited for some heartbeats, so this needs no pause.
-                Err(ClerkError::Declined { .. }) if Instant::now() < deadline => {}
-                replaced => break replaced,
-            }
-        };
-        replaced.map_err(|error| Ending::Late.says(format!("{name} cannot become a new member: {error}")))?;
+        let late = |error| Ending::Late.says(format!("{name} cannot become a new member: {error}"));
+        self.await_for(REPLACE_WAIT, |cluster| match cluster.clerk_for(REPLACE_WAIT)?.change_members(change.clone()) {
+            Ok(_) => Ok(Ok(())),
+            // A voter that waits for a slow sync does not answer the leader in time.
+            Err(error @ ClerkError::Declined { .. }) => Ok(Err(late(error))),
+            Err(error) => Err(late(error)),
+        })?;
         effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
         std::fs::remove_dir_all(&dir).map_err(cannot("delete its directory"))?;
         let member = &self.nodes[member].peer_addr;
