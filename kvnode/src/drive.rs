@@ -20,7 +20,7 @@ impl Node {
         replica.raft.has_ready()
             || state.is_partial()
             || replica.store.has_room_again()
-            || requests.has_answers(replica.clock.now_us)
+            || requests.has_work(replica.clock.now_us)
             || self.can_release_parked()
             || replica.announcements.has_new_addresses()
             || replica.announcements.own.starts.is_empty()
@@ -36,6 +36,7 @@ impl Node {
             self.saved(token);
         }
         self.release_parked();
+        self.start_reads();
         let ready = self.replica.raft.take_ready();
         // 1. A leader sends its entries while its own disk syncs (dissertation 10.2.1). It counts itself only after that sync.
         for (to, message) in &ready.appends {

@@ -17,7 +17,7 @@ pub(crate) mod staleness; // how old a stale read may be
 mod watches; // watches that wait for a change
 pub(crate) mod writes; // pending writes
 
-use raft::{ClusterId, Index, ProposeError, ReadError, ReadId};
+use raft::{ClusterId, Index, ProposeError, ReadError};
 use wire::command::{Command, Op};
 use wire::hello::{Refused, Welcome};
 use wire::limits::{KEY_LEN_MAX, KEYS_LEN_MAX, LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
@@ -338,14 +338,19 @@ impl Node {
         if self.requests.is_at_limit() {
             return Some(Reply::Busy { reason: BusyReason::Waiting });
         }
-        match self.replica.raft.read(ReadId(self.requests.reads.next_read())) {
-            Ok(()) => {
-                self.requests.reads.wait(WaitingRead { request, wanted });
-                None
-            }
-            Err(ReadError::NoLeader) => Some(self.not_leader()),
-            Err(ReadError::Busy) => Some(Reply::Busy { reason: BusyReason::Waiting }),
-        }
+        self.requests.reads.wait(WaitingRead { request, wanted });
+        None
+    }
+
+    /// Asks raft for one index for all new reads.
+    pub(crate) fn start_reads(&mut self) {
+        let Some(batch) = self.requests.reads.close_batch() else { return };
+        let reply = match self.replica.raft.read(batch) {
+            Ok(()) => return,
+            Err(ReadError::NoLeader) => self.not_leader(),
+            Err(ReadError::Busy) => Reply::Busy { reason: BusyReason::Waiting },
+        };
+        self.requests.fail_reads(batch, &reply);
     }
 
     /// Makes the next reply to a read. Reads of a client with a full output buffer stay parked: requests of a few bytes must not fill the memory with

@@ -51,9 +51,9 @@ impl Requests {
         }
     }
 
-    /// Whether any reply can be made or sent.
-    pub(crate) fn has_answers(&self, now_us: u64) -> bool {
-        !self.replies.is_empty() || self.reads.has_ready() || self.watches.is_due(now_us)
+    /// Whether there are new reads, or a reply can be made or sent.
+    pub(crate) fn has_work(&self, now_us: u64) -> bool {
+        !self.replies.is_empty() || self.reads.has_work() || self.watches.is_due(now_us)
     }
 
     pub(crate) fn take_replies(&mut self) -> Vec<AddressedReply> {
@@ -94,15 +94,19 @@ impl Requests {
 
     /// The confirmed indexes may never be applied here.
     pub(crate) fn leader_changed(&mut self, not_leader: &Reply) {
-        self.replies.extend(self.reads.fail_confirmed().map(|request| (request, not_leader.clone())));
+        self.replies.extend(self.reads.fail_confirmed().into_iter().map(|request| (request, not_leader.clone())));
     }
 
     /// Raft has determined the indexes of some reads, and cannot confirm others.
     pub(crate) fn confirmed(&mut self, reads: Vec<(ReadId, Index)>, failed: Vec<ReadId>, not_leader: &Reply) {
-        for (read, index) in reads {
-            self.reads.confirmed(read.0, index);
+        for (batch, index) in reads {
+            self.reads.confirmed(batch, index);
         }
-        self.replies.extend(failed.into_iter().filter_map(|read| self.reads.failed(read.0)).map(|request| (request, not_leader.clone())));
+        failed.into_iter().for_each(|batch| self.fail_reads(batch, not_leader));
+    }
+
+    pub(super) fn fail_reads(&mut self, batch: ReadId, reply: &Reply) {
+        self.replies.extend(self.reads.failed(batch).into_iter().map(|request| (request, reply.clone())));
     }
 
     /// A snapshot has replaced the state, so scans of the old one cannot continue.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use raft::Index;
+use raft::{Index, ReadId};
 
 use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{ClientId, RequestId};
@@ -83,19 +83,20 @@ impl Range {
     }
 }
 
-/// Reads are stored by number until raft determines their index, then by index until it is applied. Then they are ready, but a reply is made only
-/// when there is room for it: a read needs a few bytes, its reply perhaps a megabyte.
+/// The reads that arrive together are one read for raft. Such a batch is stored by its id until raft determines its index, then by index until that is
+/// applied. Then its reads are ready, but a reply is made only when there is room for it: a read needs a few bytes, its reply perhaps a megabyte.
 #[derive(Default)]
 pub(crate) struct WaitingReads {
-    last_read: u64,
-    /// Both are sorted. Reads almost always enter at the back and leave at the front.
-    unconfirmed: VecDeque<(u64, WaitingRead)>,
-    confirmed: VecDeque<(Index, WaitingRead)>,
+    /// Raft does not know of these yet.
+    new: Vec<WaitingRead>,
+    last_batch: u64,
+    unconfirmed: BTreeMap<ReadId, Vec<WaitingRead>>,
+    confirmed: BTreeMap<(Index, ReadId), Vec<WaitingRead>>,
     ready: VecDeque<WaitingRead>,
     /// Ready reads of clients without room for the reply.
     parked: BTreeMap<ClientId, Vec<WaitingRead>>,
-    parked_count: usize,
-    /// Memory of all of them.
+    /// The number of all of them, and their memory.
+    count: usize,
     bytes: usize,
     /// Disconnected clients whose reads are still stored above. They are removed together, since many may disconnect at once.
     gone: BTreeSet<ClientId>,
@@ -103,68 +104,61 @@ pub(crate) struct WaitingReads {
 
 impl WaitingReads {
     pub(crate) fn len(&self) -> usize {
-        self.unconfirmed.len() + self.confirmed.len() + self.ready.len() + self.parked_count
+        self.count
     }
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The number that the next read will get.
-    pub(crate) fn next_read(&self) -> u64 {
-        self.last_read + 1
-    }
-
-    /// Adds a read under the number `next_read`.
+    /// Adds a read to the next batch.
     pub(crate) fn wait(&mut self, read: WaitingRead) {
-        self.last_read += 1;
-        self.bytes += read.wanted.bytes();
-        self.unconfirmed.push_back((self.last_read, read));
+        self.count_in(&read);
+        self.new.push(read);
     }
 
     /// Adds a read that needs no index.
     pub(crate) fn wait_for_room(&mut self, read: WaitingRead) {
-        self.bytes += read.wanted.bytes();
+        self.count_in(&read);
         self.ready.push_back(read);
     }
 
-    /// Raft has determined the index to read at.
-    pub(crate) fn confirmed(&mut self, read: u64, index: Index) {
-        if let Some(waiting) = self.take_unconfirmed(read) {
-            let at = self.confirmed.iter().rposition(|(other, _)| *other <= index).map_or(0, |before| before + 1);
-            self.confirmed.insert(at, (index, waiting));
+    /// Makes the new reads a batch, if there are any. No read joins it later: its index might miss a write that was answered before that read came.
+    pub(crate) fn close_batch(&mut self) -> Option<ReadId> {
+        if self.new.is_empty() {
+            return None;
         }
+        self.last_batch += 1;
+        self.unconfirmed.insert(ReadId(self.last_batch), std::mem::take(&mut self.new));
+        Some(ReadId(self.last_batch))
     }
 
-    /// Raft cannot confirm this read.
-    pub(crate) fn failed(&mut self, read: u64) -> Option<RequestId> {
-        let read = self.take_unconfirmed(read)?;
-        self.bytes -= read.wanted.bytes();
-        Some(read.request)
+    /// Raft has determined the index to read at.
+    pub(crate) fn confirmed(&mut self, batch: ReadId, index: Index) {
+        self.confirmed.extend(self.unconfirmed.remove(&batch).map(|reads| ((index, batch), reads)));
     }
 
-    fn take_unconfirmed(&mut self, read: u64) -> Option<WaitingRead> {
-        let first = self.unconfirmed.pop_front_if(|(number, _)| *number == read);
-        let found = first.or_else(|| self.unconfirmed.remove(self.unconfirmed.binary_search_by_key(&read, |(number, _)| *number).ok()?));
-        found.map(|(_, waiting)| waiting)
+    /// Removes a batch that raft cannot confirm.
+    pub(crate) fn failed(&mut self, batch: ReadId) -> Vec<RequestId> {
+        let reads = self.unconfirmed.remove(&batch).unwrap_or_default();
+        reads.into_iter().map(|read| self.count_out(read).request).collect()
     }
 
     /// Removes the reads that wait for an index, which this node may never apply.
-    pub(crate) fn fail_confirmed(&mut self) -> impl Iterator<Item = RequestId> {
-        let given_up = std::mem::take(&mut self.confirmed);
-        self.bytes -= given_up.iter().map(|(_, waiting)| waiting.wanted.bytes()).sum::<usize>();
-        given_up.into_iter().map(|(_, waiting)| waiting.request)
+    pub(crate) fn fail_confirmed(&mut self) -> Vec<RequestId> {
+        std::mem::take(&mut self.confirmed).into_values().flatten().map(|read| self.count_out(read).request).collect()
     }
 
     /// Everything up to `applied` is applied.
     pub(crate) fn applied(&mut self, applied: Index) {
-        while let Some((_, read)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
-            self.ready.push_back(read);
+        while let Some(batch) = self.confirmed.first_entry().filter(|batch| batch.key().0 <= applied) {
+            self.ready.extend(batch.remove());
         }
     }
 
-    pub(crate) fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+    /// Whether a batch can be closed, or a reply be made.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.new.is_empty() || !self.ready.is_empty()
     }
 
     /// The next ready read.
@@ -172,34 +166,26 @@ impl WaitingReads {
         self.forget_gone();
         let Some(read) = self.ready.pop_front() else {
             self.ready.shrink_to(QUEUE_CAPACITY_KEPT);
-            if self.len() == 0 {
-                self.unconfirmed.shrink_to(QUEUE_CAPACITY_KEPT);
-                self.confirmed.shrink_to(QUEUE_CAPACITY_KEPT);
-            }
             return None;
         };
-        self.bytes -= read.wanted.bytes();
-        Some(read)
+        Some(self.count_out(read))
     }
 
     /// Stores a read whose client has no room for the reply.
     pub(crate) fn park(&mut self, read: WaitingRead) {
-        self.bytes += read.wanted.bytes();
-        self.parked_count += 1;
+        self.count_in(&read);
         self.parked.entry(read.request.client).or_default().push(read);
     }
 
     /// The client may have room again.
     pub(crate) fn unpark(&mut self, client: ClientId) {
-        let reads = self.parked.remove(&client).unwrap_or_default();
-        self.parked_count -= reads.len();
-        self.ready.extend(reads);
+        self.ready.extend(self.parked.remove(&client).unwrap_or_default());
     }
 
     /// The client has disconnected.
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         self.unpark(client);
-        if self.len() > 0 {
+        if self.count > 0 {
             self.gone.insert(client);
         }
     }
@@ -208,16 +194,32 @@ impl WaitingReads {
         if self.gone.is_empty() {
             return;
         }
-        let (gone, mut freed) = (std::mem::take(&mut self.gone), 0);
+        let gone = std::mem::take(&mut self.gone);
         let mut stays = |read: &WaitingRead| {
             let is_gone = gone.contains(&read.request.client);
-            freed += if is_gone { read.wanted.bytes() } else { 0 };
+            if is_gone {
+                self.count -= 1;
+                self.bytes -= read.wanted.bytes();
+            }
             !is_gone
         };
-        self.unconfirmed.retain(|(_, read)| stays(read));
-        self.confirmed.retain(|(_, read)| stays(read));
-        self.ready.retain(|read| stays(read));
-        self.bytes -= freed;
+        for batch in self.unconfirmed.values_mut().chain(self.confirmed.values_mut()).chain([&mut self.new]) {
+            batch.retain(&mut stays);
+            batch.shrink_to(2 * batch.len());
+        }
+        self.confirmed.retain(|_, batch| !batch.is_empty()); // raft limits the number of the others
+        self.ready.retain(stays);
+    }
+
+    fn count_in(&mut self, read: &WaitingRead) {
+        self.count += 1;
+        self.bytes += read.wanted.bytes();
+    }
+
+    fn count_out(&mut self, read: WaitingRead) -> WaitingRead {
+        self.count -= 1;
+        self.bytes -= read.wanted.bytes();
+        read
     }
 }
 
@@ -240,22 +242,39 @@ mod tests {
         }
     }
 
+    /// A batch with a read of this key for each client.
+    fn batch(waiting: &mut WaitingReads, clients: &[u64], key: &[u8]) -> ReadId {
+        clients.iter().for_each(|client| waiting.wait(read(*client, key)));
+        waiting.close_batch().unwrap()
+    }
+
     #[test]
     fn a_read_waits_for_its_index() {
         let mut waiting = WaitingReads::default();
-        for key in [&b"a"[..], b"b"] {
-            waiting.wait(read(1, key));
-        }
+        let [a, b] = [b"a", b"b"].map(|key| batch(&mut waiting, &[1], key));
         waiting.applied(Index(100));
-        assert!(!waiting.has_ready(), "not confirmed");
-        waiting.confirmed(2, Index(3));
-        waiting.confirmed(1, Index(8));
+        assert!(!waiting.has_work(), "not confirmed");
+        waiting.confirmed(b, Index(3));
+        waiting.confirmed(a, Index(8));
         waiting.applied(Index(7));
         assert_eq!(next_key(&mut waiting), Some(b"b"[..].into()));
         assert_eq!(next_key(&mut waiting), None);
         waiting.applied(Index(8));
         assert_eq!(next_key(&mut waiting), Some(b"a"[..].into()));
-        assert_eq!((waiting.failed(1), waiting.len(), waiting.bytes()), (None, 0, 0));
+        assert_eq!((waiting.failed(a), waiting.len(), waiting.bytes()), (Vec::new(), 0, 0));
+    }
+
+    #[test]
+    fn a_read_does_not_use_the_index_of_an_earlier_batch() {
+        let mut waiting = WaitingReads::default();
+        let early = batch(&mut waiting, &[1, 2], b"early");
+        waiting.wait(read(3, b"late"));
+        waiting.confirmed(early, Index(1));
+        waiting.applied(Index(1));
+        let keys: Vec<_> = std::iter::from_fn(|| next_key(&mut waiting)).collect();
+        assert_eq!(keys, vec![Box::from(&b"early"[..]); 2]);
+        let late = waiting.close_batch().unwrap();
+        assert_eq!((waiting.failed(late), waiting.len(), waiting.bytes()), (vec![read(3, b"late").request], 0, 0));
     }
 
     #[test]
@@ -267,7 +286,7 @@ mod tests {
         while let Some(read) = waiting.pop_ready() {
             waiting.park(read);
         }
-        assert_eq!((waiting.has_ready(), waiting.len()), (false, 3));
+        assert_eq!((waiting.has_work(), waiting.len()), (false, 3));
         waiting.unpark(ClientId(3));
         assert_eq!(next_key(&mut waiting), None);
         waiting.unpark(ClientId(1));
@@ -282,27 +301,23 @@ mod tests {
     #[test]
     fn reads_of_a_disconnected_client_are_removed_from_every_queue() {
         let mut waiting = WaitingReads::default();
-        for key in [&b"unconfirmed"[..], b"confirmed", b"ready", b"parked"] {
-            waiting.wait(read(1, key));
-            waiting.wait(read(2, key));
-        }
-        for (number, index) in [(3, 9), (4, 9), (5, 1), (6, 1), (7, 1), (8, 1)] {
-            waiting.confirmed(number, Index(index));
-        }
-        waiting.applied(Index(1));
-        let parked = std::iter::from_fn(|| waiting.pop_ready()).collect::<Vec<_>>();
-        parked.into_iter().skip(2).for_each(|read| waiting.park(read));
+        let [unconfirmed, confirmed] = [&b"unconfirmed"[..], b"confirmed"].map(|key| batch(&mut waiting, &[1, 2], key));
+        waiting.confirmed(confirmed, Index(9));
         for client in [1, 2] {
+            waiting.wait(read(client, b"new"));
+            waiting.park(read(client, b"parked"));
             waiting.wait_for_room(read(client, b"ready"));
         }
-        assert_eq!(waiting.len(), 8);
+        assert_eq!(waiting.len(), 10);
         waiting.client_gone(ClientId(1));
         assert_eq!(next_key(&mut waiting), Some(b"ready"[..].into()));
-        assert_eq!((next_key(&mut waiting), waiting.len()), (None, 3));
+        assert_eq!((next_key(&mut waiting), waiting.len()), (None, 4));
         waiting.unpark(ClientId(2));
-        waiting.confirmed(2, Index(9));
+        for batch in [unconfirmed, waiting.close_batch().unwrap()] {
+            waiting.confirmed(batch, Index(9));
+        }
         waiting.applied(Index(9));
         let left: Vec<_> = std::iter::from_fn(|| waiting.pop_ready()).map(|read| read.request.client).collect();
-        assert_eq!((left, waiting.len(), waiting.bytes()), (vec![ClientId(2); 3], 0, 0));
+        assert_eq!((left, waiting.len(), waiting.bytes()), (vec![ClientId(2); 4], 0, 0));
     }
 }
