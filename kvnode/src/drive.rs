@@ -113,6 +113,7 @@ impl Node {
             self.counters.replied(&request, &reply, now_us);
             outbox.reply(request.client, request.request_id, &reply);
         }
+        self.answer_gets(outbox, now_us);
         while let Some((request, reply)) = self.next_answer(|client| outbox.room(client)) {
             self.counters.replied(&request, &reply, now_us);
             outbox.reply(request.client, request.request_id, &reply);

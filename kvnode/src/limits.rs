@@ -135,6 +135,9 @@ pub const CLIENT_SCANS_MAX: usize = 8;
 /// A scan is closed if its client requests no page for this long.
 pub const SCAN_IDLE_US_MAX: u64 = 30_000_000;
 
+/// Gets whose keys are looked up together. Their values should stay in the processor's first cache until they are copied.
+pub const GETS_AT_ONCE_MAX: usize = 64;
+
 /// Default length of the log above which a snapshot is taken, or the size of the last snapshot if that is larger: then the disk holds about as much
 /// log as state.
 pub const LOG_BYTES_DEFAULT: u64 = 64 << 20;

@@ -3,7 +3,9 @@
 
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use kvnode::limits::{DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
+use kvnode::limits::{
+    DELETED_PER_TURN, GETS_AT_ONCE_MAX, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX,
+};
 use kvnode::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{DiskId, Incarnation, Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
@@ -207,6 +209,28 @@ fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
     node.drive();
     let read = node.replies.0.iter().find(|(number, _)| *number == 1);
     assert!(matches!(read, Some((_, Reply::StaleValue { value: None, .. }))), "{read:?}");
+}
+
+#[test]
+fn each_of_many_gets_has_the_value_of_its_own_key() {
+    let mut node = Alone::new(&FakeDisk::new());
+    let numbers = 1000..1000 + 3 * GETS_AT_ONCE_MAX as u64;
+    let value = |number: u64| (!number.is_multiple_of(5)).then(|| number.to_le_bytes().to_vec());
+    for number in numbers.clone() {
+        value(number).inspect(|value| node.put(number, value));
+    }
+    node.answered();
+    for number in numbers.clone() {
+        node.ask(2, 0, Request::Get { key: b"k1001" });
+        node.ask(1, number, Request::Get { key: format!("k{number}").as_bytes() });
+    }
+    node.node.client_gone(ClientId(2));
+    node.drive();
+    let read = node.replies.0.into_iter().map(|(number, reply)| match reply {
+        Reply::Value { value, .. } => (number, value.map(|value| value.value)),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(read.collect::<Vec<_>>(), numbers.map(|number| (number, value(number))).collect::<Vec<_>>());
 }
 
 #[test]

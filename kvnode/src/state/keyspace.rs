@@ -94,12 +94,16 @@ impl Keyspace {
 
     /// `now_ms` is the cluster time, for the remaining time of its lease.
     pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<Value> {
-        self.map.get(key).map(|slot| Value {
-            value: slot.value.to_vec(),
-            version: slot.version,
-            modified: slot.modified,
-            lease: slot.lease.map(|lease| self.leases.of_key(lease, now_ms)),
-        })
+        self.map.get(key).map(|slot| self.value(slot, now_ms))
+    }
+
+    /// Like `get` of each key, but faster. A value is copied only when the iterator reaches it.
+    pub(crate) fn get_many(&self, keys: &[&[u8]], now_ms: u64) -> impl Iterator<Item = Option<Value>> + use<'_> {
+        self.map.get_many(keys).into_iter().map(move |slot| slot.map(|slot| self.value(slot, now_ms)))
+    }
+
+    fn value(&self, Slot { value, version, modified, lease, .. }: Slot<&[u8]>, now_ms: u64) -> Value {
+        Value { value: value.to_vec(), version, modified, lease: lease.map(|lease| self.leases.of_key(lease, now_ms)) }
     }
 
     /// 0 if the key does not exist.

@@ -58,6 +58,16 @@ impl Leaf {
         self.places.iter().position(|place| place.key_hash == hash && self.key_at(*place) == key)
     }
 
+    pub(super) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
+        self.find(key).map(|number| self.slot(number))
+    }
+
+    /// The first record with the hash of this key, or no bytes. It reads no record.
+    pub(super) fn likely_record(&self, key: &[u8]) -> &[u8] {
+        let hash = key_hash(key);
+        self.places.iter().position(|place| place.key_hash == hash).map_or(&[], |number| &self.records[self.range(Ok(number))])
+    }
+
     pub(super) fn search(&self, key: &[u8]) -> Search {
         self.find(key).ok_or_else(|| self.places.partition_point(|place| self.key_at(*place) < key))
     }

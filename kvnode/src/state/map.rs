@@ -11,6 +11,9 @@ use crate::state::slot::{NewValue, Slot};
 use crate::state::views::LiveMap;
 
 const HAS_FIRST_LEAF: &str = "the leaf with the empty separator always exists";
+const CACHE_LINE_LEN: usize = 64;
+/// The processor fetches the rest of a longer record by itself, while it is copied.
+const PREFETCHED_LINES_MAX: usize = 6;
 
 pub(crate) struct Map {
     /// By separator. A key belongs to the last leaf whose separator is not greater.
@@ -30,8 +33,15 @@ impl Map {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
-        let (_, leaf) = self.leaf(key);
-        leaf.find(key).map(|number| leaf.slot(number))
+        self.leaf(key).1.get(key)
+    }
+
+    /// Like `get` of each key. Most time of a `get` is spent waiting for memory. Here the processor waits for all records at once.
+    pub(crate) fn get_many(&self, keys: &[&[u8]]) -> Vec<Option<Slot<&[u8]>>> {
+        let leaves: Vec<&Leaf> = keys.iter().map(|key| self.leaf(key).1).collect();
+        let records: Vec<&[u8]> = leaves.iter().zip(keys).map(|(leaf, key)| leaf.likely_record(key)).collect();
+        records.into_iter().for_each(prefetch);
+        leaves.into_iter().zip(keys).map(|(leaf, key)| leaf.get(key)).collect()
     }
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
@@ -153,6 +163,13 @@ impl LiveMap<Slot<Vec<u8>>> for Map {
     }
 }
 
+/// Loads the first bytes into the processor's cache. Nothing depends on them, so the next instructions need not wait.
+fn prefetch(bytes: &[u8]) {
+    for line in bytes.chunks(CACHE_LINE_LEN).take(PREFETCHED_LINES_MAX) {
+        std::hint::black_box(line[0]);
+    }
+}
+
 /// The shortest prefix of `right` that is greater than `left`.
 fn separator(left: &[u8], right: &[u8]) -> Key {
     let common_len = left.iter().zip(right).take_while(|(left, right)| left == right).count();
@@ -203,6 +220,7 @@ mod tests {
                     model.insert(key, new.with([kept, &added].concat()));
                 }
                 assert_eq!((map.count(), map.get(&from)), (model.len(), model.get(&from).map(Map::borrow_value)));
+                assert_eq!(map.get_many(&[&from, &[255; 4], &from]), [map.get(&from), None, map.get(&from)]);
                 assert!(map.leaves.iter().skip(1).all(|(separator, leaf)| separator.len() <= leaf.key(0).len()));
                 for from in [Unbounded, Included(&from[..]), Excluded(&from[..])] {
                     let expected = model.range::<[u8], _>((from, Unbounded)).map(|(key, slot)| (&key[..], Map::borrow_value(slot)));
