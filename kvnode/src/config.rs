@@ -5,7 +5,7 @@ use raft::{EntryId, Incarnation, Term};
 use wire::TokenHash;
 use wire::hello::PeerHello;
 
-use crate::limits::{Bounds, LOG_BYTES_DEFAULT};
+use crate::limits::{Bounds, LOG_BYTES_DEFAULT, LOG_PER_SNAPSHOT, LONG_LOG_BYTES};
 
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -71,8 +71,8 @@ impl NodeConfig {
 /// `--max-log-bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MaxLogBytes {
-    /// The larger of 64 MiB and the last snapshot; or as many entries as a restart applies in about half a second, or, with very many keys, in the
-    /// time that it takes to load those.
+    /// Four times the last snapshot, within 64 to 256 MiB, but never less than that snapshot. Or as many entries as a restart applies in about half a
+    /// second, or, with very many keys, in the time that it takes to load those.
     Default,
     /// The log is never compacted.
     Never,
@@ -84,9 +84,23 @@ impl MaxLogBytes {
     /// Bytes of log above which a snapshot is due.
     pub(crate) fn limit(self, snapshot: Option<SnapshotInfo>) -> u64 {
         match self {
-            MaxLogBytes::Default => snapshot.map_or(0, |snapshot| snapshot.len).max(LOG_BYTES_DEFAULT),
+            MaxLogBytes::Default => {
+                let snapshot_len = snapshot.map_or(0, |snapshot| snapshot.len);
+                snapshot_len.saturating_mul(LOG_PER_SNAPSHOT).clamp(LOG_BYTES_DEFAULT, LONG_LOG_BYTES).max(snapshot_len)
+            }
             MaxLogBytes::Never => u64::MAX,
             MaxLogBytes::Above(bytes) => bytes,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_log_is_four_snapshots_long_unless_these_are_small_or_large() {
+        let limit_mib = |mib: u64| MaxLogBytes::Default.limit(Some(SnapshotInfo { len: mib << 20, ..SnapshotInfo::default() })) >> 20;
+        assert_eq!([0, 16, 40, 64, 200, 1000].map(limit_mib), [64, 64, 160, 256, 256, 1000]);
     }
 }
