@@ -27,10 +27,8 @@ const CLOCK_TOLERANCE: f64 = 0.01;
 const SLOW_SYNC_US: u64 = 50_000;
 /// The figure covers the last minutes. If there were only a few syncs, the slowest one determines it.
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
-/// A disk must have room for a new snapshot beside the old one, and for the log that grows meanwhile.
+/// A disk must have room for a new snapshot beside the old one, and for the log that grows meanwhile: this many times the limit of the log.
 const ROOM_FOR_SNAPSHOTS: u64 = 3;
-/// The log before a snapshot, by default.
-const LOG_BYTES: u64 = 64 << 20;
 
 /// Something that is wrong.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -143,7 +141,7 @@ fn certificate(node: &NodeStatus) -> Option<Finding> {
 
 fn disk_and_memory(node: &NodeStatus, leads: bool) -> Vec<Finding> {
     let (used, mut findings) = (node.data_bytes, Vec::new());
-    let needed = used.max(LOG_BYTES).saturating_mul(ROOM_FOR_SNAPSHOTS);
+    let needed = wire::limits::default_log_bytes(used).saturating_mul(ROOM_FOR_SNAPSHOTS);
     if let Some(free) = node.setup.and_then(|setup| setup.disk_free_bytes).filter(|free| *free < needed && !node.disk_full) {
         let finding = format!("its disk is nearly full: {} are free, and snapshots may need {}", size(free), size(needed));
         findings.push(Finding::of(&node.name, finding, &["free space on the disk with its data: df DIR"]));

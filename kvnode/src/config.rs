@@ -5,7 +5,7 @@ use raft::{EntryId, Incarnation, Term};
 use wire::TokenHash;
 use wire::hello::PeerHello;
 
-use crate::limits::{Bounds, LOG_BYTES_DEFAULT, LOG_PER_SNAPSHOT, LONG_LOG_BYTES};
+use crate::limits::Bounds;
 
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -71,8 +71,8 @@ impl NodeConfig {
 /// `--max-log-bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MaxLogBytes {
-    /// Four times the last snapshot, within 64 to 256 MiB, but never less than that snapshot. Or as many entries as a restart applies in about half a
-    /// second, or, with very many keys, in the time that it takes to load those.
+    /// `wire::limits::default_log_bytes`; or as many entries as a restart applies in about half a second, or, with very many keys, in the
+    /// time that it takes to load those.
     Default,
     /// The log is never compacted.
     Never,
@@ -84,10 +84,7 @@ impl MaxLogBytes {
     /// Bytes of log above which a snapshot is due.
     pub(crate) fn limit(self, snapshot: Option<SnapshotInfo>) -> u64 {
         match self {
-            MaxLogBytes::Default => {
-                let snapshot_len = snapshot.map_or(0, |snapshot| snapshot.len);
-                snapshot_len.saturating_mul(LOG_PER_SNAPSHOT).clamp(LOG_BYTES_DEFAULT, LONG_LOG_BYTES).max(snapshot_len)
-            }
+            MaxLogBytes::Default => wire::limits::default_log_bytes(snapshot.map_or(0, |snapshot| snapshot.len)),
             MaxLogBytes::Never => u64::MAX,
             MaxLogBytes::Above(bytes) => bytes,
         }

@@ -138,15 +138,6 @@ pub const SCAN_IDLE_US_MAX: u64 = 30_000_000;
 /// Gets whose keys are looked up together. Their values should stay in the processor's first cache until they are copied.
 pub const GETS_AT_ONCE_MAX: usize = 64;
 
-/// Lowest default for the length of the log above which a snapshot is taken.
-pub const LOG_BYTES_DEFAULT: u64 = 64 << 20;
-
-/// By default the log may be this many times as long as the last snapshot. Then snapshots are a fifth of all written bytes (dissertation 5.1.2).
-pub const LOG_PER_SNAPSHOT: u64 = 4;
-
-/// A longer log costs too much disk space, and time at a start. It is allowed only if the last snapshot is as long.
-pub const LONG_LOG_BYTES: u64 = 256 << 20;
-
 /// Default number of log entries above which a snapshot is taken. With a million keys a restart applies them at some 2 us each.
 pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 

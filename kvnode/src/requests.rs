@@ -354,7 +354,8 @@ impl Node {
         self.requests.fail_reads(batch, &reply);
     }
 
-    /// Answers ready gets faster than `next_answer`, by looking up many keys at once. Stops at any other read, and at one that is denied or may have to wait.
+    /// Answers ready gets faster than `next_answer`, by looking up many keys at once. Stops at any other read, at a denied one, and at one whose client
+    /// has a full output buffer.
     pub(crate) fn answer_gets(&mut self, outbox: &mut impl Outbox, now_us: u64) {
         let (position, now_ms) = (self.state.last_applied().index, self.replica.clock.now_ms());
         loop {

@@ -204,7 +204,7 @@ pub struct Tuning {
     /// nodes; all other time-outs between them follow
     #[arg(long, value_name = "N", env = "KVNODE_ELECTION_TICKS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(2..=10_000))]
     pub election_ticks: u32,
-    /// Take a snapshot when the log above the last one is longer than this; -1: never [default: four times the last snapshot, within 64MiB to 256MiB but at least its size; or 200,000 entries]
+    /// Take a snapshot when the log above the last one is longer than this; -1: never [default: four times the last snapshot, limited to 64MiB..256MiB, but never less than that snapshot; or 200,000 entries]
     #[arg(long, value_name = "SIZE|-1", env = "KVNODE_MAX_LOG_BYTES", allow_hyphen_values = true, value_parser = parse_log_bytes)]
     pub max_log_bytes: Option<LogBytes>,
     /// Take a snapshot when the log above the last one has this many entries, too: for tests

@@ -95,7 +95,7 @@ pub(crate) struct WaitingReads {
     ready: VecDeque<WaitingRead>,
     /// Ready reads of clients without room for the reply.
     parked: BTreeMap<ClientId, Vec<WaitingRead>>,
-    /// The number of all of them, and their memory.
+    /// Number and memory of the reads in all queues.
     count: usize,
     bytes: usize,
     /// Disconnected clients whose reads are still stored above. They are removed together, since many may disconnect at once.
@@ -167,7 +167,7 @@ impl WaitingReads {
         self.ready.iter().map_while(|read| if let ReadQuery::Value(key) = &read.wanted { Some(&key[..]) } else { None })
     }
 
-    /// The read of the first of `next_keys`.
+    /// The next ready read, without removing it. Call `next_keys` first.
     pub(crate) fn peek_ready(&self) -> Option<&WaitingRead> {
         self.ready.front()
     }
@@ -218,7 +218,8 @@ impl WaitingReads {
             batch.retain(&mut stays);
             batch.shrink_to(2 * batch.len());
         }
-        self.confirmed.retain(|_, batch| !batch.is_empty()); // raft limits the number of the others
+        // Empty unconfirmed batches stay until raft answers; `READS_MAX` bounds their number.
+        self.confirmed.retain(|_, batch| !batch.is_empty());
         self.ready.retain(stays);
     }
 

@@ -62,7 +62,7 @@ impl Leaf {
         self.find(key).map(|number| self.slot(number))
     }
 
-    /// The first record with the hash of this key, or no bytes. It reads no record.
+    /// The first record with the hash of this key, or no bytes. Does not touch the bytes of any record.
     pub(super) fn likely_record(&self, key: &[u8]) -> &[u8] {
         let hash = key_hash(key);
         self.places.iter().position(|place| place.key_hash == hash).map_or(&[], |number| &self.records[self.range(Ok(number))])
