@@ -260,6 +260,10 @@ fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
     let mut large = node.answered();
     large.sort_unstable();
     assert_eq!(large, [20, 22, 24]);
+    // Without another kind of read before it, a get takes the fast path.
+    node.replies.1 = 1 << 10;
+    node.ask(2, 30, Request::Get { key: b"k1000" });
+    assert_eq!(node.answered(), [0; 0]);
 }
 
 #[test]
