@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn every_warning_names_the_member_or_the_difference() {
         assert_eq!(found(|_| {}), []);
-        let cases: [(Change, &str); 10] = [
+        let cases: [(Change, &str); 11] = [
             (|node| certificate_until(node, true), "n3: its certificate expires in 5 days"),
             (|node| certificate_until(node, false), "n3: others refuse its certificate"),
             (
@@ -279,6 +279,14 @@ mod tests {
                         Some(NodeSetup { disk_free_bytes: Some(100 << 20), election_us: 1, heartbeat_us: 1, certificate_until_s: None })
                 },
                 "n3: its disk is nearly full: 100MiB are free",
+            ),
+            (
+                |node| {
+                    node.data_bytes = 64 << 20;
+                    node.setup =
+                        Some(NodeSetup { disk_free_bytes: Some(300 << 20), election_us: 1, heartbeat_us: 1, certificate_until_s: None })
+                },
+                "n3: its disk is nearly full: 300MiB are free, and snapshots may need 768MiB",
             ),
             (|node| node.data_bytes = 5 << 30, "n3: keys and values take 5120MiB of 5120MiB"),
             (|node| node.fsync_us_p99 = 80_000, "n3: its disk is slow: one sync in a hundred takes 80 ms"),
