@@ -13,8 +13,10 @@ pub(crate) mod locks; // named locks and their queues
 mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
+mod separators; // finds the leaf of a key
 pub(crate) mod sessions; // makes a repeated call run only once
 mod slot; // the value, version and lease of a key
+mod sorted_keys; // a list of keys that is quick to search
 pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
 

@@ -1,4 +1,4 @@
-//! A key, or a separator in the map. A search compares some 20 of them, so short ones, which most are, need no visit to the heap and are compared as two integers.
+//! A key, or a separator in the map. Short ones, which most are, need no allocation. Views compare them as two integers.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -17,10 +17,9 @@ pub(crate) enum Key {
     Long(Box<[u8]>),
 }
 
-impl Key {
-    /// To search for. `None`: the bytes are long, so search for them instead of a copy.
-    pub(crate) fn short(bytes: &[u8]) -> Option<Key> {
-        (bytes.len() <= SHORT_LEN_MAX).then(|| bytes.into())
+impl Default for Key {
+    fn default() -> Key {
+        Key::Short([0; SHORT_LEN_MAX + 1])
     }
 }
 

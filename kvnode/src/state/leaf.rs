@@ -53,6 +53,11 @@ impl Leaf {
         self.places.len()
     }
 
+    /// What `find` reads first.
+    pub(super) fn places(&self) -> &[impl Copy] {
+        &self.places
+    }
+
     pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
         let hash = key_hash(key);
         self.places.iter().position(|place| place.key_hash == hash && self.key_at(*place) == key)

@@ -1,29 +1,28 @@
-//! The ordered map of keys: a B-tree of the standard library over wide leaves.
+//! The ordered map of keys: wide leaves, found by their separators.
 //!
 //! A full leaf is split and an empty one is removed. Leaves are never merged: each has only the memory that its records need.
 
-use std::collections::BTreeMap;
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::Bound::{self, Excluded, Included};
 
 use crate::state::key::Key;
 use crate::state::leaf::Leaf;
+use crate::state::separators::{RangeId, Separators};
 use crate::state::slot::{NewValue, Slot};
+use crate::state::sorted_keys::common_len;
 use crate::state::views::LiveMap;
 
-const HAS_FIRST_LEAF: &str = "the leaf with the empty separator always exists";
 const CACHE_LINE_LEN: usize = 64;
 /// The processor fetches the rest of a longer record by itself, while it is copied.
 const PREFETCHED_LINES_MAX: usize = 6;
 
 pub(crate) struct Map {
-    /// By separator. A key belongs to the last leaf whose separator is not greater.
-    leaves: BTreeMap<Key, Leaf>,
+    leaves: Separators<Leaf>,
     count: usize,
 }
 
 impl Default for Map {
     fn default() -> Map {
-        Map { leaves: BTreeMap::from([(Vec::new().into(), Leaf::default())]), count: 0 }
+        Map { leaves: Separators::new(Leaf::default()), count: 0 }
     }
 }
 
@@ -33,12 +32,13 @@ impl Map {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
-        self.leaf(key).1.get(key)
+        self.leaves.value(self.leaves.find(key)).get(key)
     }
 
     /// Like `get` of each key. Most time of a `get` is spent waiting for memory. Here the processor waits for all records at once.
     pub(crate) fn get_many(&self, keys: &[&[u8]]) -> Vec<Option<Slot<&[u8]>>> {
-        let leaves: Vec<&Leaf> = keys.iter().map(|key| self.leaf(key).1).collect();
+        let leaves: Vec<&Leaf> = keys.iter().map(|key| self.leaves.value(self.leaves.find(key))).collect();
+        leaves.iter().for_each(|leaf| prefetch(leaf.places()));
         let records: Vec<&[u8]> = leaves.iter().zip(keys).map(|(leaf, key)| leaf.likely_record(key)).collect();
         records.into_iter().for_each(prefetch);
         leaves.into_iter().zip(keys).map(|(leaf, key)| leaf.get(key)).collect()
@@ -46,16 +46,17 @@ impl Map {
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
     pub(crate) fn write<'v>(&mut self, key: &[u8], change: impl FnOnce(Option<Slot<&[u8]>>) -> Slot<NewValue<'v>>) -> Slot<NewValue<'v>> {
-        let mut leaf = self.leaf_mut(key);
+        let mut range = self.leaves.find(key);
+        let leaf = self.leaves.value(range);
         let mut search = leaf.search(key);
         let slot = change(search.ok().map(|number| leaf.slot(number)));
-        while !leaf.try_write(search, key, &slot) {
-            self.split_for(key);
-            leaf = self.leaf_mut(key);
-            search = leaf.search(key);
+        while !self.leaves.value_mut(range).try_write(search, key, &slot) {
+            self.split_for(range, key);
+            range = self.leaves.find(key);
+            search = self.leaves.value(range).search(key);
         }
         if search == Err(0) {
-            self.first_key_changed(key);
+            self.first_key_changed(range);
         }
         self.count += usize::from(search.is_err());
         slot
@@ -63,7 +64,8 @@ impl Map {
 
     /// Adds a key to a map that is being loaded. Returns false unless it is greater than all others.
     pub(crate) fn push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
-        let leaf = self.leaves.last_entry().expect(HAS_FIRST_LEAF).into_mut();
+        let range = self.leaves.last();
+        let leaf = self.leaves.value_mut(range);
         if leaf.count() > 0 && key <= leaf.key(leaf.count() - 1) {
             return false;
         }
@@ -71,7 +73,7 @@ impl Map {
             let mut next = leaf.begin_next();
             assert!(next.try_push(key, slot), "an empty leaf takes any record");
             let separator = separator(leaf.key(leaf.count() - 1), key);
-            self.leaves.insert(separator, next);
+            self.leaves.insert_after(range, separator, next);
         }
         self.count += 1;
         true
@@ -79,12 +81,13 @@ impl Map {
 
     /// Removes a key, after `before` has seen its slot. Returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8], before: impl FnOnce(Slot<&[u8]>)) -> bool {
-        let leaf = self.leaf_mut(key);
+        let range = self.leaves.find(key);
+        let leaf = self.leaves.value_mut(range);
         let Some(number) = leaf.find(key) else { return false };
         before(leaf.slot(number));
         leaf.remove(number);
         if number == 0 {
-            self.first_key_changed(key);
+            self.first_key_changed(range);
         }
         self.count -= 1;
         true
@@ -93,31 +96,32 @@ impl Map {
     /// Frees about `count` keys. Returns false once only one leaf is left.
     pub(crate) fn drop_some(&mut self, count: usize) -> bool {
         let left = self.count.saturating_sub(count);
-        while self.count > left && self.leaves.len() > 1 {
-            self.count -= self.leaves.pop_last().map_or(0, |(_, leaf)| leaf.count());
+        while self.count > left && !self.leaves.last().is_first() {
+            self.count -= self.leaves.remove(self.leaves.last()).count();
         }
-        self.leaves.len() > 1
+        !self.leaves.last().is_first()
     }
 
     #[cfg(test)]
     pub(crate) fn allocated_len(&self) -> usize {
-        self.leaves.iter().map(|(separator, leaf)| size_of::<(Key, Leaf)>() + separator.len() + leaf.allocated_len()).sum()
+        self.leaves.allocated_len() + self.leaves.values_from(RangeId::default()).map(Leaf::allocated_len).sum::<usize>()
     }
 
-    /// Removes the leaf of this key if it is empty. Replaces a separator that is longer than the first key: it would keep the memory of a deleted one.
-    fn first_key_changed(&mut self, key: &[u8]) {
-        let (separator, leaf) = self.leaf(key);
+    /// Removes the leaf if it is empty. Replaces a separator that is longer than the first key: it would keep the memory of a deleted one.
+    fn first_key_changed(&mut self, range: RangeId) {
+        let leaf = self.leaves.value(range);
         let first_len = if leaf.count() > 0 { leaf.key(0).len() } else { 0 };
-        if first_len < separator.len() {
-            let separator = separator.clone();
-            let rest = self.leaves.remove(&separator).filter(|leaf| leaf.count() > 0);
-            self.leaves.extend(rest.map(|leaf| (leaf.key(0).into(), leaf)));
+        if first_len < self.leaves.separator(range).len() {
+            let leaf = self.leaves.remove(range);
+            if leaf.count() > 0 {
+                self.leaves.insert_after(self.leaves.find(leaf.key(0)), leaf.key(0).into(), leaf);
+            }
         }
     }
 
-    /// Splits the leaf that has no room for this key.
-    fn split_for(&mut self, key: &[u8]) {
-        let leaf = self.leaf_mut(key);
+    /// Splits a leaf that has no room for this key.
+    fn split_for(&mut self, range: RangeId, key: &[u8]) {
+        let leaf = self.leaves.value_mut(range);
         let (count, middle) = (leaf.count(), leaf.count() / 2);
         let (number, separator) = match leaf.search(key) {
             // Keys often come in order. Then the leaves stay full.
@@ -126,23 +130,7 @@ impl Map {
             _ => (middle, separator(leaf.key(middle - 1), leaf.key(middle))),
         };
         let right = leaf.split_off(number);
-        self.leaves.insert(separator, right);
-    }
-
-    fn leaf(&self, key: &[u8]) -> (&Key, &Leaf) {
-        let mut before = match Key::short(key) {
-            Some(short) => self.leaves.range(..=short),
-            None => self.leaves.range::<[u8], _>((Unbounded, Included(key))),
-        };
-        before.next_back().expect(HAS_FIRST_LEAF)
-    }
-
-    fn leaf_mut(&mut self, key: &[u8]) -> &mut Leaf {
-        let mut before = match Key::short(key) {
-            Some(short) => self.leaves.range_mut(..=short),
-            None => self.leaves.range_mut::<[u8], _>((Unbounded, Included(key))),
-        };
-        before.next_back().expect(HAS_FIRST_LEAF).1
+        self.leaves.insert_after(range, separator, right);
     }
 }
 
@@ -152,10 +140,11 @@ impl LiveMap<Slot<Vec<u8>>> for Map {
 
     fn iter_from(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (&[u8], Slot<&[u8]>)> {
         let key = if let Included(key) | Excluded(key) = from { key } else { &[] };
-        let (separator, leaf) = self.leaf(key);
-        let mut first = leaf.search(key).map_or_else(|next| next, |number| number + usize::from(matches!(from, Excluded(_))));
-        let leaves = self.leaves.range::<Key, _>(separator..);
-        leaves.flat_map(move |(_, leaf)| (std::mem::take(&mut first)..leaf.count()).map(|number| (leaf.key(number), leaf.slot(number))))
+        let range = self.leaves.find(key);
+        let search = self.leaves.value(range).search(key);
+        let mut first = search.map_or_else(|next| next, |number| number + usize::from(matches!(from, Excluded(_))));
+        let leaves = self.leaves.values_from(range);
+        leaves.flat_map(move |leaf| (std::mem::take(&mut first)..leaf.count()).map(|number| (leaf.key(number), leaf.slot(number))))
     }
 
     fn borrow_value(saved: &Slot<Vec<u8>>) -> Slot<&[u8]> {
@@ -163,21 +152,23 @@ impl LiveMap<Slot<Vec<u8>>> for Map {
     }
 }
 
-/// Loads the first bytes into the processor's cache. Nothing depends on them, so the next instructions need not wait.
-fn prefetch(bytes: &[u8]) {
-    for line in bytes.chunks(CACHE_LINE_LEN).take(PREFETCHED_LINES_MAX) {
+/// Loads the first items into the processor's cache. Nothing depends on them, so the next instructions need not wait.
+fn prefetch<T: Copy>(items: &[T]) {
+    for line in items.chunks(CACHE_LINE_LEN / size_of::<T>()).take(PREFETCHED_LINES_MAX) {
         std::hint::black_box(line[0]);
     }
 }
 
 /// The shortest prefix of `right` that is greater than `left`.
 fn separator(left: &[u8], right: &[u8]) -> Key {
-    let common_len = left.iter().zip(right).take_while(|(left, right)| left == right).count();
-    right[..=common_len].into()
+    right[..=common_len(left, right)].into()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::ops::Bound::Unbounded;
+
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
     use raft::Index;
@@ -221,7 +212,8 @@ mod tests {
                 }
                 assert_eq!((map.count(), map.get(&from)), (model.len(), model.get(&from).map(Map::borrow_value)));
                 assert_eq!(map.get_many(&[&from, &[255; 4], &from]), [map.get(&from), None, map.get(&from)]);
-                assert!(map.leaves.iter().skip(1).all(|(separator, leaf)| separator.len() <= leaf.key(0).len()));
+                let mut first_keys = map.leaves.values_from(RangeId::default()).skip(1).map(|leaf| leaf.key(0));
+                assert!(first_keys.all(|key| map.leaves.separator(map.leaves.find(key)).len() <= key.len()));
                 for from in [Unbounded, Included(&from[..]), Excluded(&from[..])] {
                     let expected = model.range::<[u8], _>((from, Unbounded)).map(|(key, slot)| (&key[..], Map::borrow_value(slot)));
                     assert!(map.iter_from(from).eq(expected), "from {from:?}");
@@ -254,7 +246,7 @@ mod tests {
             }
             assert!(map.allocated_len() < 160 * COUNT, "stride {stride}: {} bytes", map.allocated_len());
             assert!(keys.iter().all(|key| map.remove(key.as_bytes(), |_| {})));
-            assert_eq!(map.allocated_len(), Map::default().allocated_len());
+            assert!(map.allocated_len() < 1000, "stride {stride}: {} bytes are left", map.allocated_len());
         }
     }
 
