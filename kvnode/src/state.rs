@@ -181,24 +181,7 @@ impl State {
                 }
                 Command::Write { call, op } if !self.is_partial() && self.is_cached(&call, &op) => Change::Write(call, WriteResult::Cached),
                 Command::Write { call, op } => {
-                    let admission = if self.is_partial() { Admission::Run } else { self.sessions.admit(&call, index, header.time_ms) };
-                    let result = match admission {
-                        Admission::Run => {
-                            let written = match op {
-                                Op::DeletePrefix { prefix } => {
-                                    let Some(count) = self.delete_some(prefix) else { return Ok(None) };
-                                    Written { outcome: WriteOutcome::DeletedMany(count), version: 0, position: index }
-                                }
-                                Op::User(op) => Written { outcome: self.users.apply(&op), version: 0, position: index },
-                                op => self.keyspace.apply(index, header.time_ms, &op),
-                            };
-                            self.sessions.keep(&call, written);
-                            WriteResult::Ran(written)
-                        }
-                        Admission::Repeated(written) => WriteResult::Repeated(written),
-                        Admission::Expired => WriteResult::SessionExpired,
-                        Admission::OutOfWindow => WriteResult::OutOfWindow,
-                    };
+                    let Some(result) = self.run_call(index, header.time_ms, &call, &op) else { return Ok(None) };
                     Change::Write(call, result)
                 }
             },
@@ -213,15 +196,30 @@ impl State {
         !self.keyspace.locks.caches_against(op).is_empty() && self.sessions.check(call) == Admission::Run
     }
 
-    /// Deletes some keys. Returns how many there were once none is left.
-    fn delete_some(&mut self, prefix: &[u8]) -> Option<u64> {
-        let count = self.keyspace.delete_some(self.position.last.index.next(), prefix, self.deleted_keys_max);
-        let deleted = self.deleted.take().unwrap_or(0) + count as u64;
-        if count == self.deleted_keys_max {
-            self.deleted = Some(deleted);
-            return None;
+    /// Runs a call, unless its session forbids that. `None`: a deletion of a prefix is not finished; call it again.
+    fn run_call(&mut self, index: Index, time_ms: u64, call: &CallId, op: &Op<'_>) -> Option<WriteResult> {
+        let without_version = |outcome| Written { outcome, version: 0, position: index };
+        let mut written = None;
+        let admission = self.sessions.admit(call, index, time_ms, || {
+            written = match op {
+                Op::DeletePrefix { prefix } => {
+                    let count = self.keyspace.delete_some(index, prefix, self.deleted_keys_max);
+                    let deleted = self.deleted.unwrap_or(0) + count as u64;
+                    self.deleted = (count == self.deleted_keys_max).then_some(deleted);
+                    self.deleted.is_none().then(|| without_version(WriteOutcome::DeletedMany(deleted)))
+                }
+                Op::User(op) => Some(without_version(self.users.apply(op))),
+                op => Some(self.keyspace.apply(index, time_ms, op)),
+            };
+            written
+        });
+        assert!(admission == Admission::Run || !self.is_partial(), "a deletion that has begun is finished");
+        match admission {
+            Admission::Run => written.map(WriteResult::Ran),
+            Admission::Repeated(written) => Some(WriteResult::Repeated(written)),
+            Admission::Expired => Some(WriteResult::SessionExpired),
+            Admission::OutOfWindow => Some(WriteResult::OutOfWindow),
         }
-        Some(deleted)
     }
 
     pub fn last_applied(&self) -> EntryId {

@@ -51,6 +51,15 @@ impl Session {
             None => in_window(call, self.first_unanswered.max(call.first_unanswered)),
         }
     }
+
+    fn keep(&mut self, call: &CallId, written: Option<Written>) {
+        let Some(written) = written else { return };
+        if self.replies.is_empty() {
+            self.replies.reserve_exact(1); // most sessions write once; the default capacity of four would make the table half as large again
+        }
+        self.replies.push((call.seq, written));
+        self.seq_max = self.seq_max.max(call.seq);
+    }
 }
 
 fn in_window(call: &CallId, first_unanswered: u64) -> Admission {
@@ -79,7 +88,7 @@ impl LastWrite for Session {
 /// Whether a call may run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Admission {
-    /// Run it, then `keep` its reply.
+    /// It is new.
     Run,
     /// It ran before, with this result.
     Repeated(Written),
@@ -90,13 +99,15 @@ pub(crate) enum Admission {
 }
 
 impl Sessions {
-    /// Decides about a call that is applied at `index`. Opens its session if it is new.
-    pub(crate) fn admit(&mut self, call: &CallId, index: Index, time_ms: u64) -> Admission {
+    /// Decides about a call that is applied at `index`, and opens its session if it is new. If the call may run, calls `run` and keeps its reply.
+    ///
+    /// `run` returns `None` if it has done only a part. Then call this again with the same arguments.
+    pub(crate) fn admit(&mut self, call: &CallId, index: Index, time_ms: u64, run: impl FnOnce() -> Option<Written>) -> Admission {
         self.evict_idle(time_ms);
         let Some(session) = self.table.get_mut(&call.session) else {
             let admission = self.check(call);
             match admission {
-                Admission::Run => self.open(call, index, time_ms),
+                Admission::Run => self.open(call, index, time_ms).keep(call, run()),
                 // A first call may come from a client that knew only an old index. A later one belongs to a session that existed and was evicted.
                 _ if call.seq > 1 => self.coverage.mark("a session was evicted while its calls were in flight"),
                 _ => self.coverage.mark("a call below the eviction horizon is refused"),
@@ -117,8 +128,10 @@ impl Sessions {
         }
         self.digest = self.digest.wrapping_add(session_digest(call.session, session));
         let admission = session.check(call);
-        if matches!(admission, Admission::Repeated(_)) {
-            self.coverage.mark("a call that is in the log twice runs once");
+        match admission {
+            Admission::Run => session.keep(call, run()),
+            Admission::Repeated(_) => self.coverage.mark("a call that is in the log twice runs once"),
+            Admission::Expired | Admission::OutOfWindow => {}
         }
         admission
     }
@@ -135,16 +148,6 @@ impl Sessions {
             None if call.birth_index <= self.horizon => Admission::Expired,
             None => in_window(call, call.first_unanswered),
         }
-    }
-
-    /// Keeps the reply to an admitted call. Call it while applying the same entry: views have saved the session before `admit` changed it.
-    pub(crate) fn keep(&mut self, call: &CallId, written: Written) {
-        let session = self.table.get_mut(&call.session).expect("an admitted call has a session");
-        if session.replies.is_empty() {
-            session.replies.reserve_exact(1); // most sessions write once; the default capacity of four would make the table half as large again
-        }
-        session.replies.push((call.seq, written));
-        session.seq_max = session.seq_max.max(call.seq);
     }
 
     /// With other limits, for tests.
@@ -203,7 +206,7 @@ impl Sessions {
         self.digest.wrapping_add(self.horizon.0)
     }
 
-    fn open(&mut self, call: &CallId, index: Index, time_ms: u64) {
+    fn open(&mut self, call: &CallId, index: Index, time_ms: u64) -> &mut Session {
         if self.table.len() >= self.bounds.sessions_max {
             self.coverage.mark("a session is evicted for a new one");
             while !self.evict_longest_idle() {}
@@ -215,13 +218,13 @@ impl Sessions {
             replies: Vec::new(),
             seq_max: 0,
         };
-        self.insert(call.session, session);
+        self.insert(call.session, session)
     }
 
-    fn insert(&mut self, id: SessionId, session: Session) {
+    fn insert(&mut self, id: SessionId, session: Session) -> &mut Session {
         self.digest = self.digest.wrapping_add(session_digest(id, &session));
         self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
-        self.table.insert(id, session);
+        self.table.entry(id).insert_entry(session).into_mut()
     }
 
     fn evict_idle(&mut self, time_ms: u64) {
@@ -271,8 +274,11 @@ mod tests {
     }
 
     fn run(sessions: &mut Sessions, call: &CallId, index: u64, time_ms: u64) {
-        assert_eq!(sessions.admit(call, Index(index), time_ms), Admission::Run);
-        sessions.keep(call, written(index));
+        assert_eq!(sessions.admit(call, Index(index), time_ms, || Some(written(index))), Admission::Run);
+    }
+
+    fn never() -> Option<Written> {
+        panic!("the call has run")
     }
 
     #[test]
@@ -280,9 +286,20 @@ mod tests {
         let mut sessions = Sessions::default();
         run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &call(7, 1, 2, 1), 11, 0);
-        assert_eq!(sessions.admit(&call(7, 1, 1, 1), Index(12), 0), Admission::Repeated(written(10)));
-        assert_eq!(sessions.admit(&call(7, 1, 2, 1), Index(13), 0), Admission::Repeated(written(11)));
+        assert_eq!(sessions.admit(&call(7, 1, 1, 1), Index(12), 0, never), Admission::Repeated(written(10)));
+        assert_eq!(sessions.admit(&call(7, 1, 2, 1), Index(13), 0, never), Admission::Repeated(written(11)));
         assert_eq!(sessions.count(), 1);
+    }
+
+    #[test]
+    fn a_call_that_runs_in_parts_leaves_the_same_table_as_one_that_runs_at_once() {
+        let (mut in_parts, mut at_once) = (Sessions::default(), Sessions::default());
+        for (call, index) in [(call(7, 1, 1, 1), 10), (call(7, 1, 2, 2), 11)] {
+            assert_eq!(in_parts.admit(&call, Index(index), 5, || None), Admission::Run);
+            run(&mut in_parts, &call, index, 5);
+            run(&mut at_once, &call, index, 5);
+            assert_eq!((in_parts.digest(), in_parts.check(&call)), (at_once.digest(), Admission::Repeated(written(index))));
+        }
     }
 
     #[test]
@@ -291,7 +308,7 @@ mod tests {
         for seq in [64, 2, 63, 1] {
             run(&mut sessions, &call(7, 1, seq, 1), 100 + seq, 0);
         }
-        assert_eq!(sessions.admit(&call(7, 1, 65, 1), Index(200), 0), Admission::OutOfWindow);
+        assert_eq!(sessions.admit(&call(7, 1, 65, 1), Index(200), 0, never), Admission::OutOfWindow);
         run(&mut sessions, &call(7, 1, 65, 2), 201, 0);
     }
 
@@ -301,7 +318,7 @@ mod tests {
         run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &call(7, 1, 2, 2), 11, 0);
         // A duplicate delayed by the network. The client has its reply, so the reply is no longer kept. The call must not run.
-        assert_eq!(sessions.admit(&call(7, 1, 1, 1), Index(12), 0), Admission::OutOfWindow);
+        assert_eq!(sessions.admit(&call(7, 1, 1, 1), Index(12), 0, never), Admission::OutOfWindow);
         assert_eq!(sessions.check(&call(7, 1, 0, 0)), Admission::OutOfWindow, "numbers begin at 1");
     }
 
@@ -312,8 +329,12 @@ mod tests {
         run(&mut sessions, &old, 10, 0);
         run(&mut sessions, &call(8, 12, 1, 1), 20, SESSION_IDLE_MS_MAX + 1);
         assert_eq!((sessions.count(), sessions.horizon), (1, Index(10)));
-        assert_eq!(sessions.admit(&old, Index(21), SESSION_IDLE_MS_MAX + 1), Admission::Expired);
-        assert_eq!(sessions.admit(&call(9, 10, 1, 1), Index(22), SESSION_IDLE_MS_MAX + 1), Admission::Expired, "born at the horizon");
+        assert_eq!(sessions.admit(&old, Index(21), SESSION_IDLE_MS_MAX + 1, never), Admission::Expired);
+        assert_eq!(
+            sessions.admit(&call(9, 10, 1, 1), Index(22), SESSION_IDLE_MS_MAX + 1, never),
+            Admission::Expired,
+            "born at the horizon"
+        );
         run(&mut sessions, &call(9, 11, 1, 1), 23, SESSION_IDLE_MS_MAX + 1);
     }
 
@@ -349,7 +370,7 @@ mod tests {
         for newer in 3..=5 {
             run(&mut sessions, &call(newer, 12, 1, 1), 10 + u64::try_from(newer).unwrap(), 0);
         }
-        assert_eq!([ran, lost].map(|call| sessions.admit(&call, Index(20), 0)), [Admission::Expired; 2]);
+        assert_eq!([ran, lost].map(|call| sessions.admit(&call, Index(20), 0, never)), [Admission::Expired; 2]);
     }
 
     #[test]
