@@ -97,12 +97,12 @@ pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, Ope
     Ok(if holds_snapshot { recovered } else { recovered.installed(last, time_ms) })
 }
 
-/// Reads the log, repairs its end and makes it durable. New segments get the length `segment_len`.
-pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u64) -> Result<Recovery, OpenError> {
-    let Survey { log, found, holds_snapshot } = survey(disk, cluster_id)?;
+/// Repairs the end of the log and makes it durable. New segments get the length `segment_len`.
+pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, survey: Survey, segment_len: u64) -> Result<Recovery, OpenError> {
+    let Survey { log, found, holds_snapshot } = survey;
     let LogSurvey { replay, oldest, last: LastBatch { name, size, offset, bytes }, torn } = log;
     let mut spare = open_spare(disk, cluster_id, name.next(), next_segment_len(segment_len, size))?;
-    // So far only the headers of snapshots were read. Verify the newest before deleting an older one or replacing the log by it. Otherwise a damaged
+    // The survey has read only its header. Verify the newest snapshot before deleting an older one or replacing the log by it. Otherwise a damaged
     // snapshot would be noticed only after the rest of this copy was destroyed.
     if let Some(newest) = found.newest
         && (!holds_snapshot || torn.is_some() || found.has_usable_leftover())
@@ -146,14 +146,15 @@ fn remove_garbage(disk: &mut dyn Disk) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// What was read, before anything is written.
-struct Survey {
+/// What [`survey`] has read, before anything is written. It holds no file, so it can be sent between threads.
+pub struct Survey {
     log: LogSurvey,
     found: SnapshotFiles,
     holds_snapshot: bool,
 }
 
-fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Survey, OpenError> {
+/// Reads and checks the whole log, and the header of the newest snapshot: the slow part of opening a store. It changes nothing.
+pub fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Survey, OpenError> {
     let found = snapshots::survey(disk, cluster_id)?;
     let mut log = survey_log(disk, cluster_id)?;
     let holds_snapshot = log.replay.settle_base(found.newest.map(|newest| newest.meta.last), log.oldest)?;

@@ -5,14 +5,15 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
 use std::time::Instant;
 
 use crate::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use address::Address;
-use data::{Identity, OpenError, Options, SnapshotDamage, SnapshotFault, Store};
+use data::{Identity, OpenError, Options, SnapshotDamage, SnapshotFault, Store, Survey};
 use flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use raft::Incarnation;
+use raft::{ClusterId, Incarnation};
 use wire::{DecodeError, LEVEL_MAX, SessionId};
 
 use crate::apply_trace::ApplyTrace;
@@ -22,13 +23,17 @@ use crate::init::{joined, lock, open_disk, read_identity};
 use crate::join::invitation;
 use crate::loading::Loading;
 use crate::logging::Log;
+use crate::node::load;
 use crate::server::{Certificates, Listener, Parts, Server, fatal};
 use crate::settings::exposed;
 use crate::signals::{OnHangup, Signals};
+use crate::state::State;
 use crate::{first_admin, logging, memory, notify, port_owner};
 
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
+/// With less memory than this, in bytes, no thread reads the log. It would take 64 MiB of address space for its malloc arena, and the state is small anyway.
+const LOG_THREAD_MEMORY_MIN: u64 = 1 << 30;
 
 /// Where a node listens, the addresses that it announces, and those of `--peer`.
 pub(crate) struct Addresses {
@@ -174,11 +179,12 @@ pub(crate) fn start(
         Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
     };
     let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes { Some(bytes) } else { None };
-    let opened = Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
+    let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
+    let (survey, state) = read_log_and_snapshot(dir, identity.cluster_id, memory)?;
+    let opened = Store::open_surveyed(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() }, survey);
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
     let (first, last) = (recovered.base.index.next(), recovered.entries.last().map_or(recovered.base, |meta| meta.id()));
     let [incarnation, seed, link_seed, session @ ..] = random()?;
-    let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
     let config = NodeConfig {
         identity: identity.clone(),
         incarnation: Incarnation(incarnation),
@@ -197,7 +203,7 @@ pub(crate) fn start(
         max_log_entries: tuning.max_log_entries,
         bounds: Bounds::default(),
     };
-    let mut node = Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
+    let mut node = Node::with_state(config, recovered, store, state, 0).map_err(|error| load_failure(dir, &error))?;
     if audit.is_some() {
         node.keep_audit();
     }
@@ -231,6 +237,25 @@ pub(crate) fn start(
     notify::ready(&format!("{} waits for a leader", identity.name));
     ready(client_socket);
     Ok(Started::Running { server: Box::new(server), _lock: lock })
+}
+
+/// Reads both at the same time if there is enough memory, and changes nothing.
+fn read_log_and_snapshot(dir: &Path, cluster_id: ClusterId, memory: Option<u64>) -> Result<(Survey, State), Failure> {
+    let read_log = || data::survey(&mut open_disk(dir)?, cluster_id).map_err(|error| open_failure(dir, &error));
+    let read_snapshot = || {
+        let mut disk = open_disk(dir)?;
+        load(|each| data::load_newest_snapshot(&mut disk, cluster_id, each), LEVEL_MAX).map_err(|error| load_failure(dir, &error))
+    };
+    if memory.is_some_and(|bytes| bytes < LOG_THREAD_MEMORY_MIN) {
+        return Ok((read_log()?, read_snapshot()?));
+    }
+    thread::scope(|scope| {
+        let log =
+            thread::Builder::new().name("log".to_owned()).spawn_scoped(scope, read_log).or_exit(Exit::Io, || "cannot start a thread")?;
+        // This thread builds the state: the event loop would not reuse memory from the malloc arena of another.
+        let state = read_snapshot();
+        Ok((log.join().expect("a panic there has ended the process")?, state?))
+    })
 }
 
 /// A running node, or a request to stop that came first.

@@ -51,7 +51,7 @@ fn disk_with(first: u64, segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> 
 
 /// Opens a log with these batches in its first segment.
 fn open_log(batches: &[Batch]) -> Result<Recovered, OpenError> {
-    recover(&mut disk_with(1, &[batches.to_vec()], None), CLUSTER, 4096).map(|recovery| recovery.recovered)
+    survey_and_recover(&mut disk_with(1, &[batches.to_vec()], None)).map(|recovery| recovery.recovered)
 }
 
 /// Opens a log whose first two segments were deleted, with a snapshot.
@@ -107,6 +107,11 @@ fn fields(first_index: u64, last_entry_term: u64, term: u64) -> BatchFields {
         hard_state,
         commit_index: Index(0),
     }
+}
+
+fn survey_and_recover(disk: &mut dyn Disk) -> Result<Recovery, OpenError> {
+    let survey = survey(disk, CLUSTER)?;
+    recover(disk, CLUSTER, survey, 4096)
 }
 
 #[test]
@@ -180,7 +185,7 @@ fn any_fields_with_valid_checksums_are_opened_or_refused_without_a_panic() {
 #[test]
 fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
     let old = of_terms(1, &[1, 2, 3]);
-    let opened = recover(&mut disk_with(1, &[vec![old.clone(), base(id(7, 5)), of_terms(8, &[5, 6])]], Some(id(7, 5))), CLUSTER, 4096);
+    let opened = survey_and_recover(&mut disk_with(1, &[vec![old.clone(), base(id(7, 5)), of_terms(8, &[5, 6])]], Some(id(7, 5))));
     assert_eq!(shape(&opened.expect("it makes sense").recovered), (id(7, 5), vec![5, 6]));
     let nonsense = |batches: &[Batch]| match open_log(batches) {
         Err(OpenError::Corrupt { damage: Damage::Inconsistency(nonsense), .. }) => nonsense,
@@ -279,6 +284,6 @@ fn a_snapshot_that_does_not_end_in_the_log_replaces_the_log() {
 #[test]
 fn a_log_whose_last_used_segment_is_missing_is_refused() {
     let disk = disk_with(3, &[], Some(id(10, 3)));
-    let opened = recover(&mut disk.clone(), CLUSTER, 4096).map(|recovery| recovery.recovered);
+    let opened = survey_and_recover(&mut disk.clone()).map(|recovery| recovery.recovered);
     assert!(matches!(opened, Err(OpenError::Corrupt { segment: SegmentName(2), damage: Damage::Missing, .. })), "{opened:?}");
 }

@@ -227,10 +227,10 @@ impl Store {
         Index(covered.0 - kept.count() as u64)
     }
 
-    /// Passes the verified content of the newest snapshot to `each`. Does nothing if there is none.
-    pub fn load_snapshot(&mut self, mut each: impl FnMut(&[u8])) -> Result<(), OpenError> {
-        let Some(newest) = self.snapshot() else { return Ok(()) };
-        snapshots::load(&mut *self.disk, self.cluster_id, newest.meta.last, |_, content| each(content))
+    /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`: there is none.
+    pub fn load_snapshot(&mut self, mut each: impl FnMut(&[u8])) -> Result<Option<SnapshotMeta>, OpenError> {
+        let Some(SnapshotInfo { meta, .. }) = self.snapshot() else { return Ok(None) };
+        snapshots::load(&mut *self.disk, self.cluster_id, meta.last, |_, content| each(content)).map(|()| Some(meta))
     }
 
     fn snapshot_index(&self) -> Index {

@@ -163,7 +163,7 @@ fn any_damage_to_a_log_with_a_snapshot_is_refused_or_looks_like_a_torn_write() {
                     opened += 1;
                     let mut content = Vec::new();
                     match store.load_snapshot(|piece| content.extend_from_slice(piece)) {
-                        Ok(()) => assert_eq!(content, b"state", "round {round}"),
+                        Ok(_) => assert_eq!(content, b"state", "round {round}"),
                         Err(error) => {
                             assert!(matches!(error, OpenError::Snapshot { .. }), "round {round}: {error}");
                             continue;

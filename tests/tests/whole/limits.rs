@@ -93,6 +93,9 @@ fn a_node_refuses_writes_before_its_memory_is_exhausted() {
     cluster.kvcli_reading(&small, ["load"]).expect_code(0);
     let ran = cluster.kvcli_reading(&value_lines(1000, 64 << 10), ["load"]).expect_code(3).expect_says(&["--max-data-bytes"]);
     let done = ran.stderr.lines().find_map(|line| line.split_once(" lines done")?.0.parse().ok()).expect("an account");
+    cluster.kill(0);
+    cluster.start_all();
+    cluster.wait_healthy();
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     expect_all(&mut client, "k", done, 64 << 10);
     cluster.kvcli(["delete", "--must-exist", "k00000"]).expect_code(0);
