@@ -15,6 +15,8 @@ const DATA_BYTES_MAX: u32 = 32 << 20;
 /// Bytes in flight on each connection while the keys are created.
 const FILL_BYTES_MAX: usize = 64 << 10;
 const OVERLOAD_DEPTH: usize = 32;
+/// The ratio of a single round varies by a quarter.
+const OVERLOAD_ROUNDS: u32 = 9;
 const RESTARTS: usize = 5;
 
 /// A place on a curve: its value on the axis, the number of nodes, and the calls.
@@ -87,7 +89,8 @@ async fn overload(options: &Options, report: &mut Report) -> Result<()> {
     let (_, best) = tried.into_iter().max().context("no run")?;
     let (term, memory) = (cluster.leader().await?.term.0, cluster.resident_mib_max()?);
     // The best is measured again: the highest of several noisy figures is too high.
-    let [normal, overloaded] = in_turns(&cluster, [puts(best), puts(10 * best)], options.rounds.unwrap_or(3), options.seconds).await?;
+    let [normal, overloaded] =
+        in_turns(&cluster, [puts(best), puts(10 * best)], options.rounds.unwrap_or(OVERLOAD_ROUNDS), options.seconds).await?;
     report.line(&format!("\nOverload: puts are fastest with {} in flight, {}.", best * OVERLOAD_DEPTH, summary(&normal)));
     report.line(&format!("With ten times as many: {}, or {:.2} of the best.", summary(&overloaded), ratio(&overloaded, &normal)));
     report.line(&format!("Peak memory of a node: {memory} MiB before, {} MiB after.", cluster.resident_mib_max()?));
