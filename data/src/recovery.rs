@@ -8,8 +8,8 @@
 //! - and there is nothing after it, its sync never returned, so nothing was promised. It is cut off, and the rest of the segment is zeroed.
 //!
 //! **The remaining risk.** In the second case the last batch may have been synced and acknowledged after all: if it was damaged after the node had
-//! crashed and before its seal was written, it is dropped like a torn one. The seal is an empty batch, written 20 ms after the last save and at a
-//! clean stop; as valid data after the batch it proves the sync. Under load the next batch does. If the last batch and everything after it are
+//! crashed and before its seal was written, it is dropped like a torn one. The seal is an empty batch, written within three ticks of the last save and
+//! at a clean stop; as valid data after the batch it proves the sync. Under load the next batch does. If the last batch and everything after it are
 //! damaged together, nothing is left as proof either.
 //!
 //! Then the last valid batch is written again in place and synced, and so are the directories, before anything is returned. What was just read may

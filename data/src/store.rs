@@ -283,7 +283,7 @@ impl Store {
         !self.sealed && idle && !self.poisoned && (!self.no_space || self.fits(batch::BATCH_HEADER_LEN as u64))
     }
 
-    /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it 20 ms after the last save, and at a clean stop.
+    /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it when the log is idle, and at a clean stop.
     pub fn seal(&mut self) -> Result<(), StoreError> {
         let fields = BatchFields {
             kind: BatchKind::Entries,

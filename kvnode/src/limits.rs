@@ -204,7 +204,7 @@ pub(crate) const STEP_DOWN_EVERY_US: u64 = 60_000_000;
 /// It steps down only while its log has this much room: enough for some ten elections, each a few batches of a few hundred bytes.
 pub(crate) const ELECTION_ROOM_BYTES: u64 = 4 << 10;
 
-/// After this many ticks without a save the log is sealed.
+/// After this many ticks without a save the log is sealed. A seal takes a sync, for which the next save would have to wait.
 pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
 
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who starts the nodes one by one hardly waits.

@@ -48,8 +48,8 @@ pub(crate) struct Replica {
     stepped_down_us: Option<u64>,
     /// As in the last event.
     disk_full: bool,
-    /// Ticks since the last save.
-    idle_ticks: u32,
+    /// Ticks since the last save. `None` until the first tick after it.
+    idle_ticks: Option<u32>,
     /// Entries in the last save.
     last_batch_count: u64,
     ticks_without_leader: u32,
@@ -105,7 +105,7 @@ impl Replica {
             receiver: SnapshotReceiver::new(election_us),
             stepped_down_us: None,
             disk_full: false,
-            idle_ticks: 0,
+            idle_ticks: Some(0),
             last_batch_count: 0,
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
@@ -131,7 +131,8 @@ impl Replica {
         self.raft.tick(ticks);
         self.own_snapshot.tick();
         self.sender.tick(now_us);
-        self.idle_ticks = self.idle_ticks.saturating_add(ticks);
+        // The first ticks after a save may have passed during its sync.
+        self.idle_ticks = Some(self.idle_ticks.map_or(0, |idle| idle.saturating_add(ticks)));
         self.ticks_without_leader = if self.raft.leader().is_some() { 0 } else { self.ticks_without_leader.saturating_add(ticks) };
         self.ticked = true;
     }
@@ -267,7 +268,7 @@ impl Replica {
 
     /// An idle log is sealed, to prove that its last save was synced: see `data::recovery`.
     fn is_seal_due(&self) -> bool {
-        self.idle_ticks >= limits::SEAL_IDLE_TICKS && self.store.needs_seal()
+        self.idle_ticks >= Some(limits::SEAL_IDLE_TICKS) && self.store.needs_seal()
     }
 
     /// Once per tick, or at once if many are waiting: freeing a file delays every sync.
@@ -276,7 +277,7 @@ impl Replica {
     }
 
     pub(crate) fn saving(&mut self, entry_count: u64) {
-        self.idle_ticks = 0;
+        self.idle_ticks = None;
         self.last_batch_count = entry_count;
     }
 

@@ -123,6 +123,20 @@ impl Alone {
 const _: () = assert!(UNSAVED_BYTES_MAX + FRAME_BODY_LEN_MAX < BATCH_BODY_LEN_MAX as usize, "the longest save fits in a batch");
 
 #[test]
+fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_seal() {
+    let mut alone = Alone::new(&FakeDisk::new());
+    alone.put(1000, b"value");
+    alone.drive();
+    let is_sealed = [5, 1, 1].map(|ticks| {
+        alone.now_us += u64::from(ticks) * 10_000;
+        alone.node.tick(ticks, alone.now_us);
+        alone.node.maintain().expect("a disk without faults");
+        !alone.node.store().needs_seal()
+    });
+    assert_eq!(is_sealed, [false, false, true]);
+}
+
+#[test]
 fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
     let disk = FakeDisk::new();
     let mut node = Alone::new(&disk);
