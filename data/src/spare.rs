@@ -1,6 +1,7 @@
 //! The next segment, prepared in advance so that no save has to wait for it. `segment` explains the order of the steps.
 
 use std::io;
+use std::ops::Range;
 
 use raft::ClusterId;
 
@@ -57,12 +58,13 @@ impl Spare {
         let slice = (2 * last_batch_len).clamp(PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX);
         let to = self.segment.size.min(self.filled + slice);
         self.unsynced = true;
-        // The first slice may have to replace a torn header.
-        if self.filled > 0 && last_batch_len >= LONG_BATCH_LEN {
-            self.segment.file.allocate(self.filled, to)?;
-        } else {
-            write_zeros(&*self.segment.file, self.filled, to)?;
-            self.segment.file.write_behind(self.filled, to - self.filled);
+        let written_end = written_end(self.filled..to, last_batch_len);
+        if self.filled < written_end {
+            write_zeros(&*self.segment.file, self.filled, written_end)?;
+            self.segment.file.write_behind(self.filled, written_end - self.filled);
+        }
+        if written_end < to {
+            self.segment.file.allocate(written_end, to)?;
         }
         self.filled = to;
         Ok(())
@@ -119,5 +121,22 @@ impl Spare {
         disk.sync_dir(LOG_DIR)?;
         self.following = Some(following);
         Ok(())
+    }
+}
+
+/// The zeros of a slice are written up to here, and the rest is allocated. The beginning of a segment is always written: it may have a torn header.
+fn written_end(slice: Range<u64>, last_batch_len: u64) -> u64 {
+    if last_batch_len < LONG_BATCH_LEN { slice.end } else { SEGMENT_LEN_MIN.clamp(slice.start, slice.end) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_a_long_batch_only_the_first_block_of_a_segment_is_written() {
+        let slices = [0..1 << 20, 1 << 20..2 << 20];
+        assert_eq!(slices.clone().map(|slice| written_end(slice, LONG_BATCH_LEN)), [4096, 1 << 20]);
+        assert_eq!(slices.map(|slice| written_end(slice, LONG_BATCH_LEN - 1)), [1 << 20, 2 << 20]);
     }
 }
