@@ -32,7 +32,7 @@ pub trait Disk: Debug {
     fn remove(&mut self, path: &str) -> io::Result<()>;
     /// Returns once the names in a directory are on disk.
     fn sync_dir(&mut self, dir: &str) -> io::Result<()>;
-    /// Duration of the last sync of a file, in microseconds.
+    /// Duration of the last sync of a file, with that of `write_tail` before it, in microseconds.
     fn last_sync_us(&self) -> u64;
     /// Free space in bytes. `None`: unknown.
     fn free_bytes(&self) -> Option<u64> {
@@ -48,8 +48,8 @@ pub trait File: Debug {
     fn size(&self) -> io::Result<u64>;
     /// Writes all of `bytes`. Extends the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Writes all parts, one after the other.
-    fn write_parts_at(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+    /// Writes all parts, one after the other, at the end of a log: the bytes after them may become zeros. `offset` is within the file.
+    fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         self.write_at(offset, &parts.concat())
     }
     /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it reads as zeros, but they need not have been written.

@@ -40,8 +40,8 @@
 
 mod identity; // the identity of a node
 mod init; // initialising a data directory
-mod lock;
-mod replacement; // replacing everything in it // one process per directory
+mod lock; // one process per directory
+mod replacement; // replacing everything in it
 
 mod batch; // what one save writes
 mod cache; // consecutive entries in memory
@@ -59,6 +59,7 @@ mod snapshots; // the snapshot files of a node
 mod inspect; // reading all files for people
 
 mod checksum;
+mod direct; // writing the log without the page cache
 mod disk; // the file operations that all of this needs
 mod error;
 pub mod fake;

@@ -28,6 +28,10 @@ pub const PREPARE_LEAD: u64 = 8;
 pub const CACHE_BYTES_DEFAULT: usize = 16 << 20;
 /// Memory that an empty entry cache keeps, in bytes: enough for two batches of long values.
 pub const CACHE_KEPT_LEN: usize = 4 << 20;
+/// Direct writes cover whole blocks of this length, in bytes: the block of most file systems, and the longest sector of ordinary disks.
+pub const BLOCK_LEN: usize = 4 << 10;
+/// Memory for direct writes that is kept after a long batch, in bytes.
+pub const DIRECT_KEPT_LEN: usize = 4 << 20;
 /// Starts of a node that its disk remembers: as many as a greeting may name.
 pub const STARTS_MAX: usize = 31;
 /// Largest identity file, in bytes: more than 32 members with names of 64 and addresses of 270 bytes need.

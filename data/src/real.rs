@@ -1,19 +1,20 @@
 //! A real directory. It has the only clock of this crate, which measures the duration of syncs.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::statvfs::statvfs;
 
+use crate::direct::DirectWriter;
 use crate::disk::{Disk, File, write_zeros};
 use crate::identity::IDENTITY;
 use crate::lock::LOCK;
@@ -93,7 +94,12 @@ impl RealDisk {
     }
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(RealFile { file: options.open(self.path(path))?, last_sync_us: self.last_sync_us.clone() }))
+        Ok(Box::new(RealFile {
+            file: options.open(self.path(path))?,
+            direct: RefCell::default(),
+            write_time: Cell::default(),
+            last_sync_us: self.last_sync_us.clone(),
+        }))
     }
 
     fn path(&self, path: &str) -> PathBuf {
@@ -147,6 +153,10 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile {
     file: fs::File,
+    /// It has a copy of the last blocks, so any other change of the file drops it.
+    direct: RefCell<Option<DirectWriter>>,
+    /// A direct write waits for the disk, so its time counts as part of the next sync.
+    write_time: Cell<Duration>,
     last_sync_us: Rc<Cell<u64>>,
 }
 
@@ -169,17 +179,15 @@ impl File for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.direct.take();
         self.file.write_all_at(bytes, offset)
     }
 
-    fn write_parts_at(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let slices: Vec<_> = parts.iter().map(|part| io::IoSlice::new(part)).collect();
-        let written = match nix::sys::uio::pwritev(&self.file, &slices, offset.cast_signed()) {
-            Err(Errno::EINTR) => 0,
-            written => written?,
-        };
-        let is_short = written < parts.iter().map(|part| part.len()).sum();
-        if is_short { self.file.write_all_at(&parts.concat()[written..], offset + written as u64) } else { Ok(()) }
+    fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let start = Instant::now();
+        self.direct.borrow_mut().get_or_insert_with(|| DirectWriter::new(&self.file)).write(&self.file, offset, parts)?;
+        self.write_time.update(|time| time + start.elapsed());
+        Ok(())
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
@@ -190,6 +198,7 @@ impl File for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
+        self.direct.take();
         self.file.set_len(len)
     }
 
@@ -203,7 +212,7 @@ impl File for RealFile {
     fn sync(&self) -> io::Result<()> {
         let start = Instant::now();
         let result = self.file.sync_data(); // fdatasync also syncs a changed length
-        self.last_sync_us.set(u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX));
+        self.last_sync_us.set(u64::try_from((self.write_time.take() + start.elapsed()).as_micros()).unwrap_or(u64::MAX));
         result
     }
 }

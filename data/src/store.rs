@@ -451,7 +451,7 @@ impl Store {
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let entries = source.range(fields.first_index, last_index).expect("they were staged, and are not saved yet");
         let (header, padding) = batch::header_and_padding(&seed, fields, count, entries);
-        file.write_parts_at(self.used, &[&header, entries, padding]).map_err(io_error(name, "write"))?;
+        file.write_tail(self.used, &[&header, entries, padding]).map_err(io_error(name, "write"))?;
 
         if fields.kind == BatchKind::Base {
             self.reset_log(EntryId { index: fields.first_index.prev(), term: fields.last_entry_term });

@@ -84,7 +84,7 @@ impl Node {
         }
         if first <= self.apply_until {
             outbox.all_applied();
-            self.replica.store.evict(self.apply_until);
+            self.replica.evict(self.apply_until);
         }
         self.replica.end_leases(&self.state);
         self.replica.record_start(&self.state.members)?;

@@ -223,6 +223,12 @@ impl Replica {
         }
     }
 
+    /// Drops applied entries from memory, except those that a follower is about to get: reading them again would wait for the disk.
+    pub(crate) fn evict(&mut self, applied: Index) {
+        let sent = self.raft.progress().filter(|(_, peer)| peer.is_replicating()).map(|(_, peer)| peer.next_index().prev());
+        self.store.evict(sent.fold(applied, Index::min));
+    }
+
     /// The log has changed which disks members use, that of `node` among others. Greeted peers with another disk are refused from now on.
     pub(crate) fn disks_changed(&mut self, members: &Members, node: Option<NodeId>) {
         self.raft.require_every_vote(!self.announcements.knows_every_disk(members));

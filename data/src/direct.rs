@@ -1,0 +1,107 @@
+//! Writes the log without the page cache (`O_DIRECT`). Each batch is synced at once and seldom read, so the cache would only cost time and memory.
+//! A direct write is not durable by itself: it needs a sync like any other.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+
+use nix::libc;
+
+use crate::limits::{BLOCK_LEN, DIRECT_KEPT_LEN};
+
+/// Turns writes at the end of a log into writes of whole blocks from aligned memory.
+#[derive(Debug, Default)]
+pub(crate) struct DirectWriter {
+    /// The same file, opened for direct writes. `None`: the system does not support them.
+    direct: Option<File>,
+    /// Holds the blocks of the last write, from its first aligned address on.
+    memory: Vec<u8>,
+    /// The offsets of these blocks in the file.
+    held: Range<u64>,
+}
+
+impl DirectWriter {
+    pub(crate) fn new(file: &File) -> DirectWriter {
+        // The path of the file may name another one by now.
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        DirectWriter { direct: OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok(), ..DirectWriter::default() }
+    }
+
+    /// Writes the parts at `offset`, and zeros up to the end of their last block. Nothing else may have changed `file` since `new`.
+    pub(crate) fn write(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        // The first block is written again, with the bytes that it has before `offset`.
+        let start = offset - offset % BLOCK_LEN as u64;
+        let before = &mut [0; BLOCK_LEN][..distance(start, offset)];
+        let held = std::mem::take(&mut self.held);
+        if held.contains(&start) {
+            before.copy_from_slice(&aligned(&self.memory)[distance(held.start, start)..][..before.len()]);
+        } else {
+            file.read_exact_at(before, start)?;
+        }
+        self.assemble(before, parts);
+        let blocks = aligned(&self.memory);
+        match self.direct.as_ref().unwrap_or(file).write_all_at(blocks, start) {
+            // The disk has not failed: it needs longer blocks, or the file system refuses direct writes only now.
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) && self.direct.take().is_some() => file.write_all_at(blocks, start)?,
+            written => written?,
+        }
+        self.held = start..start + blocks.len() as u64;
+        Ok(())
+    }
+
+    fn assemble(&mut self, before: &[u8], parts: &[&[u8]]) {
+        let len = parts.iter().fold(before.len(), |len, part| len + part.len()).next_multiple_of(BLOCK_LEN);
+        self.memory.clear();
+        self.memory.shrink_to(DIRECT_KEPT_LEN.max(BLOCK_LEN + len));
+        self.memory.reserve(BLOCK_LEN + len); // from here on its address stays
+        let skipped = self.memory.as_ptr().align_offset(BLOCK_LEN);
+        self.memory.resize(skipped, 0);
+        self.memory.extend_from_slice(before);
+        parts.iter().for_each(|part| self.memory.extend_from_slice(part));
+        self.memory.resize(skipped + len, 0);
+    }
+}
+
+fn aligned(memory: &[u8]) -> &[u8] {
+    &memory[memory.as_ptr().align_offset(BLOCK_LEN)..]
+}
+
+fn distance(from: u64, to: u64) -> usize {
+    usize::try_from(to - from).expect("both are within one write")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_direct_write_keeps_the_bytes_before_it_and_the_blocks_after_it() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let (file, mut expected) = (tempfile::tempfile().unwrap(), vec![0xee; 1 << 20]);
+        file.write_all_at(&expected, 0).unwrap();
+        let (mut writer, mut offset) = (DirectWriter::new(&file), 64);
+        for number in 1..=100 {
+            match number % 20 {
+                0 => writer = DirectWriter::new(&file),
+                15 => writer = DirectWriter::default(), // without support
+                _ => {}
+            }
+            let to_block_end = BLOCK_LEN - offset % BLOCK_LEN;
+            let mut bytes = vec![0; rng.choice([8, 400, to_block_end, to_block_end + 8, 10_000]).unwrap()];
+            rng.fill(&mut bytes);
+            let was_direct = writer.direct.is_some();
+            writer.write(&file, offset as u64, &[&bytes[..3], &[], &bytes[3..]]).unwrap();
+            assert_eq!(writer.direct.is_some(), was_direct, "write {number} was not aligned");
+
+            let end = offset + bytes.len();
+            expected[offset..end].copy_from_slice(&bytes);
+            expected[end..end.next_multiple_of(BLOCK_LEN)].fill(0);
+            let mut found = vec![0; expected.len()];
+            file.read_exact_at(&mut found, 0).unwrap();
+            assert!(found == expected, "write {number}, {offset}..{end}");
+            offset = if rng.bool() { end } else { end - 8 };
+        }
+    }
+}
