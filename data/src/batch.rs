@@ -13,13 +13,14 @@
 //! |     40 |    8 | voted_for       | hard state; 0: nobody                                                                 |
 //! |     48 |    8 | commit          | a hint: everything up to here is committed                                            |
 //! |     56 |    4 | kind            | 0: entries; 1: *base*, see below; anything else is no batch of this version           |
-//! |     60 |    4 | zero            |                                                                                       |
+//! |     60 |    4 | tag             | the low half of the segment's salt                                                    |
 //!
 //! A base batch has no entries. It makes the log begin here: the entry before the first has index `first_index` - 1 and term `last_entry_term`, a
 //! snapshot covers everything up to it, and the entries of older batches no longer count.
 //!
 //! Batches follow each other without gaps, the first one after the segment's header, at offsets that are multiples of 8. "Seeded" means that cluster
-//! id (16 bytes), segment sequence (8) and the batch's offset (8) go into the checksum first. `recovery` describes what a crash can leave of a batch.
+//! id (16 bytes), segment sequence (8) and the batch's offset (8) go into the checksum first, and that their checksum is XORed with the
+//! high half of the salt. `recovery` describes what a crash can leave of a batch.
 
 use std::io;
 
@@ -30,10 +31,12 @@ use crate::checksum::Seed;
 use crate::disk::nonzero_len;
 use crate::error::{BatchDamage, Inconsistency};
 use crate::limits::BATCH_BODY_LEN_MAX;
-use crate::segment::SEGMENT_HEADER_LEN;
+use crate::salt::Salt;
+use crate::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 use crate::segment_name::SegmentName;
 
 pub const BATCH_HEADER_LEN: usize = 64;
+const TAG_OFFSET: usize = 60;
 /// Offsets of batches are multiples of this.
 const ALIGNMENT: usize = 8;
 
@@ -69,6 +72,7 @@ impl BatchHeader {
 
     fn encode(&self, seed: &Seed) -> [u8; BATCH_HEADER_LEN] {
         let mut bytes = [0; BATCH_HEADER_LEN];
+        bytes[TAG_OFFSET..].copy_from_slice(seed.salt.tag());
         let (header_crc, fields) = bytes.split_at_mut(size_of::<u32>());
         self.write(fields).expect("the fields are as long as the header");
         LE::write_u32(header_crc, seed.checksum(fields));
@@ -89,6 +93,9 @@ impl BatchHeader {
 
     /// Decodes a header. `None`: the checksum is wrong, or the fields are impossible.
     pub(crate) fn decode(bytes: &[u8; BATCH_HEADER_LEN], seed: &Seed) -> Option<BatchHeader> {
+        if bytes[TAG_OFFSET..] != *seed.salt.tag() {
+            return None;
+        }
         let (header_crc, fields) = bytes.split_at(size_of::<u32>());
         let header = BatchHeader::read(fields).ok()?;
         // The checksum is checked last because it takes longest: the search after a bad batch calls this at every eighth byte.
@@ -111,7 +118,7 @@ impl BatchHeader {
                 voted_for: Some(NodeId(fields.read_u64::<LE>()?)).filter(|node| node.0 != 0),
             },
             commit_index: Index(fields.read_u64::<LE>()?),
-            kind: match fields.read_u64::<LE>()? {
+            kind: match fields.read_u32::<LE>()? {
                 0 => BatchKind::Entries,
                 1 => BatchKind::Base,
                 _ => return Err(io::ErrorKind::InvalidData.into()),
@@ -255,7 +262,7 @@ pub(crate) struct SegmentBatches {
     pub(crate) batches: Vec<(u64, BatchHeader)>,
     /// Where the last valid batch ends.
     pub(crate) end: u64,
-    /// What follows them, if it is not all zeros.
+    /// What follows them, unless it is all zeros or an end mark.
     pub(crate) bad: Option<BadTail>,
 }
 
@@ -265,10 +272,10 @@ pub(crate) struct BadTail {
     pub(crate) damage: BatchDamage,
     /// The header, if only the body is bad.
     pub(crate) header: Option<BatchHeader>,
-    /// Proof that the bad batch had been synced: the offset of the next valid header or, after a batch of known length, of any byte.
+    /// Proof that the bad batch had been synced: the offset of the next valid header or, after a batch of known length over zeros, of any byte.
     pub(crate) next_offset: Option<u64>,
-    /// Offset after the last byte that is not zero.
-    pub(crate) nonzero_end: u64,
+    /// See `written_len`.
+    pub(crate) written_end: u64,
 }
 
 /// Reads the batches of a whole segment.
@@ -278,15 +285,13 @@ pub(crate) fn read_batches(bytes: &[u8], cluster_id: ClusterId, segment: Segment
 
 /// Reads the batches from offset `start` on.
 pub(crate) fn read_batches_from(bytes: &[u8], start: usize, cluster_id: ClusterId, segment: SegmentName) -> SegmentBatches {
-    let seed = |offset: usize| Seed { cluster_id, segment, offset: offset as u64 };
-    let header_at = |offset: usize| {
-        let header = bytes.get(offset..)?.first_chunk::<BATCH_HEADER_LEN>()?;
-        BatchHeader::decode(header, &seed(offset))
-    };
-    let nonzero_end = nonzero_len(bytes);
+    let salt = SegmentHeader::recycled_seed(bytes).map_or(Salt::default(), |seed| seed.salt);
+    let seed = |offset: usize| Seed { cluster_id, segment, offset: offset as u64, salt };
+    let header_at = |offset: usize| header_of(bytes, &seed(offset));
+    let written_end = written_len(bytes);
     let mut batches = Vec::new();
     let mut at = start;
-    while at < nonzero_end {
+    while at < written_end {
         let header = header_at(at);
         // A length from a valid header may still be too large for the segment.
         let batch = header.and_then(|header| Some((header, bytes.get(at + BATCH_HEADER_LEN..)?.get(..header.body_len as usize)?)));
@@ -302,18 +307,36 @@ pub(crate) fn read_batches_from(bytes: &[u8], start: usize, cluster_id: ClusterI
         let behind = at + header.map_or(ALIGNMENT, |header| BATCH_HEADER_LEN + header.body_len as usize);
         let next_offset = match header {
             // A torn batch leaves nothing after its own end: any byte there was written after the batch had been synced.
-            Some(_) => (behind..nonzero_end).find(|at| bytes[*at] != 0).map(|at| at - at % ALIGNMENT),
-            None => (behind..nonzero_end).step_by(ALIGNMENT).find(|at| header_at(*at).is_some()),
+            Some(_) if !salt.is_recycled() => (behind..written_end).find(|at| bytes[*at] != 0).map(|at| at - at % ALIGNMENT),
+            _ => (behind..written_end).step_by(ALIGNMENT).find(|at| header_at(*at).is_some()),
         };
         let damage = match header {
             Some(_) => BatchDamage::Body,
             None if bytes[at..].iter().take(BATCH_HEADER_LEN).all(|byte| *byte == 0) => BatchDamage::Garbage,
             None => BatchDamage::Header,
         };
-        let bad = BadTail { damage, header, next_offset: next_offset.map(|at| at as u64), nonzero_end: nonzero_end as u64 };
+        let bad = BadTail { damage, header, next_offset: next_offset.map(|at| at as u64), written_end: written_end as u64 };
         return SegmentBatches { batches, end: at as u64, bad: Some(bad) };
     }
     SegmentBatches { batches, end: at as u64, bad: None }
+}
+
+/// The length of a segment without its unused part, which is zeros, or in a recycled one the end mark and old bytes. A missing end mark counts as used.
+pub fn written_len(segment: &[u8]) -> usize {
+    let Some(seed) = SegmentHeader::recycled_seed(segment) else { return nonzero_len(segment) };
+    // The search goes on after an end mark: a lost write may have left one in the middle of the log.
+    let next_end = |from: &usize| {
+        let end_of = |at: usize| Some(at + BATCH_HEADER_LEN + header_of(segment, &Seed { offset: at as u64, ..seed })?.body_len as usize);
+        (*from..segment.len()).step_by(ALIGNMENT).find_map(end_of)
+    };
+    let end = std::iter::successors(Some(SEGMENT_HEADER_LEN), next_end).fold(0, usize::max).min(segment.len());
+    let mark = seed.salt.end_mark((segment.len() - end) as u64);
+    if segment[end..].starts_with(mark) { end } else { end + mark.len() }
+}
+
+/// The valid header at the offset of the seed.
+fn header_of(segment: &[u8], seed: &Seed) -> Option<BatchHeader> {
+    BatchHeader::decode(segment.get(usize::try_from(seed.offset).ok()?..)?.first_chunk()?, seed)
 }
 
 #[cfg(test)]
@@ -321,7 +344,12 @@ mod tests {
     use super::*;
     use crate::checksum::hex;
 
-    const SEED: Seed = Seed { cluster_id: ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10), segment: SegmentName(0x1f), offset: 0x140 };
+    const SEED: Seed = Seed {
+        cluster_id: ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10),
+        segment: SegmentName(0x1f),
+        offset: 0x140,
+        salt: Salt::new(0),
+    };
 
     fn batch(fields: &BatchFields, entries: &[&[u8]]) -> Vec<u8> {
         let mut bytes = vec![0xee; 7]; // old content of the buffer must not matter
@@ -431,6 +459,24 @@ mod tests {
     }
 
     #[test]
+    fn the_bytes_of_a_recycled_segment_are_fixed_for_ever() {
+        // The header of the segment, a seal, and the end mark.
+        let mut bytes = hex("6b 76 72 61 66 74 73 67 02 00 00 00 10 0f 0e 0d \
+             0c 0b 0a 09 08 07 06 05 04 03 02 01 1f 00 00 00 \
+             00 00 00 00 00 10 00 00 00 00 00 00 a1 a2 a3 a4 \
+             a5 a6 a7 a8 00 00 00 00 00 00 00 00 90 53 68 23 \
+             19 57 9e 1e 8b 42 29 88 00 00 00 00 00 00 00 00 \
+             07 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 \
+             03 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00 \
+             06 00 00 00 00 00 00 00 00 00 00 00 a1 a2 a3 a4 \
+             a1 a2 a3 a4 a5 a6 a7 a8");
+        bytes.resize(4096, 0xee);
+        assert_eq!(SegmentHeader::decode(&bytes, SEED.cluster_id, SEED.segment).unwrap().encode(), bytes[..64]);
+        let SegmentBatches { batches, end, bad } = read_batches(&bytes, SEED.cluster_id, SEED.segment);
+        assert_eq!((batches[0].1.first_index, end, bad.is_none()), (Index(7), 128, true));
+    }
+
+    #[test]
     fn a_batch_is_valid_only_where_it_was_written() {
         let (fields, entry) = one_entry();
         let whole = batch(&fields, &[&entry]);
@@ -439,6 +485,7 @@ mod tests {
             Seed { offset: SEED.offset + 8, ..SEED },
             Seed { segment: SEED.segment.next(), ..SEED },
             Seed { cluster_id: ClusterId(1), ..SEED },
+            Seed { salt: Salt::new(1 << 32), ..SEED },
         ];
         for seed in elsewhere {
             assert_eq!(BatchHeader::decode(whole.first_chunk().expect("64 bytes"), &seed), None, "{seed:?}");

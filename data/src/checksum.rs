@@ -3,6 +3,7 @@
 use crc32c::{crc32c, crc32c_append};
 use raft::ClusterId;
 
+use crate::salt::Salt;
 use crate::segment_name::SegmentName;
 
 /// CRC-32C of the cluster id and the numbers, little-endian: the seed of a checksum that is valid in one place only. Misplaced bytes, those of an
@@ -16,12 +17,13 @@ pub(crate) struct Seed {
     pub(crate) cluster_id: ClusterId,
     pub(crate) segment: SegmentName,
     pub(crate) offset: u64,
+    pub(crate) salt: Salt,
 }
 
 impl Seed {
     /// CRC-32C of the place followed by the bytes.
     pub(crate) fn checksum(&self, bytes: &[u8]) -> u32 {
-        crc32c_append(seed(self.cluster_id, &[self.segment.0, self.offset]), bytes)
+        crc32c_append(seed(self.cluster_id, &[self.segment.0, self.offset]) ^ self.salt.mask(), bytes)
     }
 }
 
@@ -37,7 +39,7 @@ mod tests {
 
     #[test]
     fn a_checksum_is_crc_32c_of_the_position_and_the_bytes() {
-        let seed = Seed { cluster_id: ClusterId(1), segment: SegmentName(2), offset: 3 };
+        let seed = Seed { cluster_id: ClusterId(1), segment: SegmentName(2), offset: 3, salt: Salt::default() };
         let place = [&1_u128.to_le_bytes()[..], &2_u64.to_le_bytes(), &3_u64.to_le_bytes()].concat();
         let judge = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
         assert_eq!(seed.checksum(b"bytes"), judge.checksum(&[&place, &b"bytes"[..]].concat()));
@@ -45,7 +47,7 @@ mod tests {
 
     #[test]
     fn every_part_of_the_position_changes_the_checksum() {
-        let seed = Seed { cluster_id: ClusterId(1), segment: SegmentName(2), offset: 3 };
+        let seed = Seed { cluster_id: ClusterId(1), segment: SegmentName(2), offset: 3, salt: Salt::default() };
         let others = [Seed { cluster_id: ClusterId(9), ..seed }, Seed { segment: SegmentName(9), ..seed }, Seed { offset: 9, ..seed }];
         for other in others {
             assert_ne!(seed.checksum(b"bytes"), other.checksum(b"bytes"), "{other:?}");

@@ -82,6 +82,17 @@ pub(crate) fn exists(disk: &mut dyn Disk, path: &str) -> io::Result<bool> {
     }
 }
 
+/// Creates an empty file, and deletes an existing one first.
+pub(crate) fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn File>> {
+    match disk.create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            disk.remove(path)?;
+            disk.create(path)
+        }
+        other => other,
+    }
+}
+
 /// Reads a whole file of at most `len_max` bytes. Of a longer one it reads `len_max + 1`, so that the caller can tell.
 pub(crate) fn read_all(file: &dyn File, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
     let len = usize::try_from(file.size()?.min(len_max)).map_err(io::Error::other)?;

@@ -98,7 +98,7 @@ pub enum Damage {
         /// According to the header.
         expected: u64,
     },
-    /// A bad batch, or bytes where there should be zeros, with valid data after it.
+    /// A bad batch, or bytes where there should be zeros or an end mark, with valid data after it.
     #[error("{batch}")]
     Batch {
         batch: BatchDamage,
@@ -151,7 +151,7 @@ pub enum BatchDamage {
     /// The body's checksum is wrong. The header still tells which entries it had.
     #[error("bad batch body")]
     Body,
-    /// Bytes after the last batch, where there should be zeros.
+    /// Bytes after the last batch, where there should be zeros or an end mark.
     #[error("bytes that are not a batch")]
     Garbage,
 }

@@ -10,6 +10,7 @@ use crate::disk::{Disk, read_all, write_zeros};
 use crate::error::InitError;
 use crate::identity::{IDENTITY, Identity, write_identity};
 use crate::limits::FIRST_SEGMENT_LEN;
+use crate::salt::Salt;
 use crate::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::starts;
@@ -53,7 +54,7 @@ fn create(disk: &mut dyn Disk, identity: &Identity, fields: &BatchFields, first_
     let cluster_id = identity.cluster_id;
     let first = SegmentName::FIRST;
     let mut batch = Vec::new();
-    let seed = Seed { cluster_id, segment: first, offset: SEGMENT_HEADER_LEN as u64 };
+    let seed = Seed { cluster_id, segment: first, offset: SEGMENT_HEADER_LEN as u64, salt: Salt::default() };
     batch::encode(&mut batch, &seed, fields, first_entry.into_iter());
     assert!((SEGMENT_HEADER_LEN + batch.len()) as u64 <= FIRST_SEGMENT_LEN, "entry 1 of {} bytes", batch.len());
 
@@ -61,7 +62,7 @@ fn create(disk: &mut dyn Disk, identity: &Identity, fields: &BatchFields, first_
     let path = first.path();
     let file = disk.create(&path).map_err(io_error(&path))?;
     write_zeros(&*file, 0, FIRST_SEGMENT_LEN).map_err(io_error(&path))?;
-    let header = SegmentHeader { cluster_id, name: first, size: FIRST_SEGMENT_LEN }.encode();
+    let header = SegmentHeader { cluster_id, name: first, size: FIRST_SEGMENT_LEN, salt: seed.salt }.encode();
     file.write_at(0, &header).map_err(io_error(&path))?;
     file.write_at(SEGMENT_HEADER_LEN as u64, &batch).map_err(io_error(&path))?;
     file.sync().map_err(io_error(&path))?;

@@ -1,7 +1,7 @@
 //! The data directory of a node: its identity, the replicated log, and snapshots that replace the beginning of the log.
 //!
-//! One save writes one *batch* with one call, and makes it durable with one sync. Batches go into *segments*, files that were filled with zeros and
-//! synced before. This crate knows nothing of elections or keys and has no threads; its only clock measures syncs. All I/O goes through the small
+//! One save writes one *batch* with one call, and makes it durable with one sync. Batches go into *segments*, files that have their full length
+//! already. This crate knows nothing of elections or keys and has no threads; its only clock measures syncs. All I/O goes through the small
 //! [`Disk`] trait, which [`fake::FakeDisk`] simulates with its faults.
 //!
 //! After a crash the log has every batch whose sync had returned, and the next one as a whole or not at all. Damage before the last batch is reported
@@ -45,8 +45,10 @@ mod replacement; // replacing everything in it
 
 mod batch; // what one save writes
 mod cache; // consecutive entries in memory
+mod free_segments; // files that wait to be recycled
 mod garbage; // deleting large files in slices
 mod recovery; // opening a log after a crash
+mod salt; // tells new batches from old bytes
 mod segment; // a file of batches
 mod segment_name; // names of segments
 mod spare; // the next segment, prepared in advance
@@ -67,10 +69,11 @@ mod header; // the header of segments and snapshots
 pub mod limits;
 mod real;
 
-pub use batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind};
+pub use batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
 pub use disk::{Disk, File, SyncStatus};
 pub use error::{BatchDamage, Damage, IdentityError, Inconsistency, InitError, OpenError, StoreError};
 pub use fake::{FakeDisk, FakeError};
+pub use free_segments::Recycling;
 pub use identity::{Identity, InitialMember, cluster_id, read_identity, replace_identity};
 pub use init::{init, init_empty};
 pub use inspect::{Bad, Record, SnapshotState, inspect};
@@ -78,6 +81,7 @@ pub use lock::{LockError, LockGuard, lock};
 pub use real::RealDisk;
 pub use recovery::{Recovered, Survey, survey, verify};
 pub use replacement::{finish_replacement, replace};
+pub use salt::Salt;
 pub use segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 pub use segment_name::SegmentName;
 pub use snapshot::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta, snapshot_path};

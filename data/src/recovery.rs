@@ -5,7 +5,10 @@
 //!
 //! - and there is valid data after it, it *had* been synced: this is damage. The node refuses to start and names file and offset (exit 65). Cutting
 //!   the log there would drop entries that this node has acknowledged, and the next leader might be elected without them.
-//! - and there is nothing after it, its sync never returned, so nothing was promised. It is cut off, and the rest of the segment is zeroed.
+//! - and there is nothing after it, its sync never returned, so nothing was promised. It is cut off, and overwritten with zeros.
+//!
+//! In a recycled segment only the valid header of a later batch is such a proof, since old bytes follow every batch. A missing end mark is treated like a
+//! bad batch.
 //!
 //! **The remaining risk.** In the second case the last batch may have been synced and acknowledged after all: if it was damaged after the node had
 //! crashed and before its seal was written, it is dropped like a torn one. The seal is an empty batch, written within three ticks of the last save and
@@ -35,10 +38,12 @@ use raft::{ClusterId, CoverageMarks, EntryId, EntryMeta, HardState, Index, Term}
 use crate::batch::{self, BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches};
 use crate::disk::{Disk, File, is_zero_from, read_all, write_zeros};
 use crate::error::{Damage, Inconsistency, OpenError};
+use crate::free_segments::{FreeSegments, without_suffix};
 use crate::garbage::TEMPORARY;
 use crate::identity::Identity;
 use crate::limits::{SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
 use crate::replacement::NEW;
+use crate::salt::Salt;
 use crate::segment::{HeaderError, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
@@ -81,6 +86,7 @@ pub(crate) struct Recovery {
     /// Offset of the next batch in it.
     pub(crate) used: u64,
     pub(crate) spare: Spare,
+    pub(crate) free: FreeSegments,
     pub(crate) snapshots: Snapshots,
     /// Whether the newest snapshot, if there is one, ends in this log. Otherwise it must be installed.
     pub(crate) holds_snapshot: bool,
@@ -100,7 +106,7 @@ pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, Ope
 /// Repairs the end of the log and makes it durable. New segments get the length `segment_len`.
 pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, survey: Survey, segment_len: u64) -> Result<Recovery, OpenError> {
     let Survey { log, found, holds_snapshot } = survey;
-    let LogSurvey { replay, oldest, last: LastBatch { name, size, offset, bytes }, torn } = log;
+    let LogSurvey { replay, oldest, last: LastBatch { name, size, salt, offset, bytes }, torn } = log;
     let mut spare = open_spare(disk, cluster_id, name.next(), next_segment_len(segment_len, size))?;
     // The survey has read only its header. Verify the newest snapshot before deleting an older one or replacing the log by it. Otherwise a damaged
     // snapshot would be noticed only after the rest of this copy was destroyed.
@@ -121,24 +127,29 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, survey: Survey
         write_zeros(&*file, from, to).and_then(|()| file.sync()).map_err(io_error(name))?;
     }
     let file = open(disk, name)?;
+    let used = offset + bytes.len() as u64;
+    let bytes = [&bytes, salt.end_mark(size - used)].concat();
     file.write_at(offset, &bytes).and_then(|()| file.sync()).map_err(io_error(name))?;
     if spare.is_filled() {
-        // The last process may have failed to sync this header or the next file.
+        // The last process may have failed to sync the name of a recycled file, this header, or the next file.
+        disk.sync_dir(LOG_DIR).map_err(io_error(spare.segment.name))?;
         spare.finish(disk, cluster_id).map_err(io_error(name.next()))?;
     }
     remove_garbage(disk)?;
     disk.sync_dir(LOG_DIR).and_then(|()| disk.sync_dir("")).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
+    let free = FreeSegments::open(disk, segment_len).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
     let newest = found.newest;
     let snapshots = Snapshots::open(disk, cluster_id, found)?;
     let sealed = replay.sealed;
     let (recovered, places) = replay.into_recovered(newest);
-    let (current, used) = (Segment { name, size, file }, offset + bytes.len() as u64);
-    Ok(Recovery { recovered, places, sealed, oldest, current, used, spare, snapshots, holds_snapshot, coverage })
+    let current = Segment { name, size, salt, file };
+    Ok(Recovery { recovered, places, sealed, oldest, current, used, spare, free, snapshots, holds_snapshot, coverage })
 }
 
 /// Deletes the remains of segments that were being freed, and those of an interrupted replacement.
 fn remove_garbage(disk: &mut dyn Disk) -> Result<(), OpenError> {
-    let is_garbage = |name: &String| name.strip_suffix(TEMPORARY).or(name.strip_suffix(NEW)).and_then(SegmentName::parse).is_some();
+    let is_garbage =
+        |name: &String| name.strip_suffix(TEMPORARY).or(name.strip_suffix(NEW)).map(without_suffix).and_then(SegmentName::parse).is_some();
     let names = disk.list(LOG_DIR).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
     for path in names.iter().filter(|name| is_garbage(name)).map(|name| format!("{LOG_DIR}/{name}")) {
         disk.remove(&path).map_err(|source| OpenError::Io { file: path, source })?;
@@ -174,6 +185,7 @@ struct LastBatch {
     name: SegmentName,
     /// Of its segment.
     size: u64,
+    salt: Salt,
     offset: u64,
     bytes: Vec<u8>,
 }
@@ -193,7 +205,7 @@ fn survey_log(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<LogSurvey, O
     for name in names.into_iter().take_while(|name| *name <= last_used) {
         let file = open(disk, name)?;
         read(name, &*file, &mut bytes)?;
-        let SegmentHeader { size, .. } =
+        let SegmentHeader { size, salt, .. } =
             SegmentHeader::decode(&bytes, cluster_id, name).map_err(|error| header_error(name, error, bytes.len() as u64))?;
         bytes.truncate(to_usize(size));
         let SegmentBatches { batches, end, bad } = read_batches(&bytes, cluster_id, name);
@@ -202,15 +214,15 @@ fn survey_log(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<LogSurvey, O
             replay.batch(name, *offset, header, batch).map_err(|nonsense| corrupt(name, *offset, Damage::Inconsistency(nonsense)))?;
         }
         let behind = (name < last_used).then_some((last_used, SEGMENT_HEADER_LEN as u64));
-        if let Some(BadTail { damage: batch, next_offset, nonzero_end, .. }) = bad {
+        if let Some(BadTail { damage: batch, next_offset, written_end, .. }) = bad {
             if let Some((next, next_offset)) = next_offset.map(|offset| (name, offset)).or(behind) {
                 return Err(corrupt(name, end, Damage::Batch { batch, next, next_offset }));
             }
-            torn = Some(Torn { name, from: end, to: nonzero_end });
+            torn = Some(Torn { name, from: end, to: written_end });
         }
         match batches.last() {
             Some((offset, header)) => {
-                last = Some(LastBatch { name, size, offset: *offset, bytes: batch_bytes(&bytes, *offset, header).to_vec() });
+                last = Some(LastBatch { name, size, salt, offset: *offset, bytes: batch_bytes(&bytes, *offset, header).to_vec() });
             }
             None if behind.is_some() => return Err(corrupt(name, end, Damage::Empty)),
             None => {}
@@ -242,7 +254,7 @@ fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName]) ->
     for name in names.iter().rev() {
         let file = open(disk, *name)?;
         let file_len = file_len(*name, &*file)?;
-        if is_zero_from(&*file, SEGMENT_HEADER_LEN as u64).map_err(io_error(*name))? {
+        if is_unused(&*file).map_err(io_error(*name))? {
             unused += 1;
             last_len = if unused == 1 { file_len } else { last_len };
             continue;
@@ -256,6 +268,20 @@ fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName]) ->
         };
     }
     Err(no_batch(oldest))
+}
+
+/// Whether no batch was started in this segment.
+fn is_unused(file: &dyn File) -> io::Result<bool> {
+    let mut bytes = Vec::new();
+    read_all(file, SEGMENT_LEN_MIN, &mut bytes)?;
+    if SegmentHeader::recycled_seed(&bytes).is_none() {
+        return is_zero_from(file, SEGMENT_HEADER_LEN as u64);
+    }
+    // The beginning usually shows that a segment is used. Only all of it can show that it is not.
+    if batch::written_len(&bytes) == SEGMENT_HEADER_LEN {
+        read_all(file, SEGMENT_LEN_MAX, &mut bytes)?;
+    }
+    Ok(batch::written_len(&bytes) == SEGMENT_HEADER_LEN)
 }
 
 /// The log has no valid batch. A finished `init` has synced one, and compaction keeps one, so this is damage.
@@ -273,8 +299,8 @@ fn open_spare(disk: &mut dyn Disk, cluster_id: ClusterId, name: SegmentName, seg
     let mut head = [0; SEGMENT_HEADER_LEN];
     let read = file.read_at(0, &mut head).map_err(io_error(name))?;
     let error = match SegmentHeader::decode_head(&head[..read], file_len, cluster_id, name) {
-        Ok(SegmentHeader { size, .. }) if is_zero_from(&*file, size).map_err(io_error(name))? => {
-            return Ok(Spare::found(Segment { name, size, file }));
+        Ok(SegmentHeader { size, salt, .. }) if is_zero_from(&*file, size).map_err(io_error(name))? => {
+            return Ok(Spare::found(Segment { name, size, salt, file }));
         }
         Ok(SegmentHeader { size, .. }) => HeaderError::Damaged(Damage::Length { expected: size }),
         Err(error) => error,

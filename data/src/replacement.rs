@@ -14,6 +14,7 @@ use raft::HardState;
 
 use crate::disk::{Disk, File, exists};
 use crate::error::InitError;
+use crate::free_segments::without_suffix;
 use crate::identity::{IDENTITY, IDENTITY_TMP, Identity, NEW_IDENTITY};
 use crate::init::{init_after, io_error, remove_leftovers};
 use crate::segment_name::{LOG_DIR, SegmentName};
@@ -61,7 +62,7 @@ pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
     if exists(disk, IDENTITY)? {
         for dir in [LOG_DIR, SNAPSHOT_DIR] {
             for name in disk.list(dir)? {
-                if SegmentName::parse(&name).is_some() || parse_snapshot_name(&name).is_some() {
+                if SegmentName::parse(without_suffix(&name)).is_some() || parse_snapshot_name(&name).is_some() {
                     disk.remove(&format!("{dir}/{name}"))?;
                 }
             }

@@ -1,12 +1,14 @@
-//! A segment of the log, `log/` + its sequence number as 16 hexadecimal digits + `.seg`: a header, then batches, then zeros.
+//! A segment of the log, `log/` + its sequence number as 16 hexadecimal digits + `.seg`: a header, then batches, then zeros. A *recycled*
+//! segment has an end mark after its batches, and then the old bytes of its file.
 //!
-//! The header is described in `header`; the magic is `kvraftsg`, the format version 1. Its numbers:
+//! The header is described in `header`; the magic is `kvraftsg`, the format version 1, or 2 if it is recycled. Its numbers:
 //!
 //! | offset | size | field    | meaning                                                   |
 //! |-------:|-----:|----------|-----------------------------------------------------------|
 //! |     28 |    8 | sequence | as in the name; the first segment of a new directory is 1 |
 //! |     36 |    8 | size     | of the segment, a multiple of 8                           |
-//! |     44 |   16 | zero     | anything else is an error                                 |
+//! |     44 |    8 | salt     | zero if and only if the version is 1; see `salt`          |
+//! |     52 |    8 | zero     | anything else is an error                                 |
 //!
 //! A segment is prepared in this order: write zeros in slices and sync them; write the header and sync it; create the file of the *next* segment,
 //! empty, and sync the directory. Only then may it get batches. So a segment with a batch always has a file after it, and a missing file is noticed,
@@ -19,20 +21,27 @@
 //! If a batch is longer than the prepared segment, the segment is extended. Its header must be written again, and a crash may tear it. So the empty
 //! file after it is deleted first, durably: a segment without batches may have a bad header only if no file follows it.
 //!
+//! A segment is recycled in this order: rename an unneeded one to `.seg.free` and sync the directory; write its new header and the end mark, and sync
+//! them; rename it over the empty file of the next segment, and sync the directory; create the file after it as above. The end mark is the salt. Each batch
+//! overwrites it, and has a new one after it unless the segment is full. A recycled segment is never extended: an empty file replaces it.
+//!
 //! Zeros after the size in the header are ignored: some file systems leave them after a power cut.
 
 use crc32c::crc32c;
 use raft::ClusterId;
 
+use crate::checksum::Seed;
 use crate::disk::{File, nonzero_len};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
+use crate::salt::Salt;
 use crate::segment_name::SegmentName;
 
 pub const SEGMENT_HEADER_LEN: usize = FILE_HEADER_LEN;
 const MAGIC: &[u8; 8] = b"kvraftsg";
-const FORMAT_VERSION: u32 = 1;
+const ZEROED_VERSION: u32 = 1;
+const RECYCLED_VERSION: u32 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
@@ -40,6 +49,7 @@ pub struct SegmentHeader {
     pub name: SegmentName,
     /// Length of the segment in bytes.
     pub size: u64,
+    pub salt: Salt,
 }
 
 /// Why the header of a segment cannot be used.
@@ -51,7 +61,20 @@ pub(crate) enum HeaderError {
 
 impl SegmentHeader {
     pub(crate) fn encode(&self) -> [u8; SEGMENT_HEADER_LEN] {
-        FileHeader { version: FORMAT_VERSION, cluster_id: self.cluster_id, numbers: [self.name.0, self.size, 0, 0] }.encode(MAGIC)
+        let numbers = [self.name.0, self.size, self.salt.number(), 0];
+        FileHeader { version: version(self.salt), cluster_id: self.cluster_id, numbers }.encode(MAGIC)
+    }
+
+    /// The beginning of the segment while it has no batch.
+    pub(crate) fn encode_empty(&self) -> Vec<u8> {
+        [&self.encode(), self.salt.end_mark(self.size)].concat()
+    }
+
+    /// The seed of the first batch, if the file begins with the header of a recycled segment.
+    pub(crate) fn recycled_seed(file: &[u8]) -> Option<Seed> {
+        let FileHeader { version, cluster_id, numbers: [sequence, _, salt, _] } = FileHeader::decode(file.first_chunk()?, MAGIC)?;
+        let seed = Seed { cluster_id, segment: SegmentName(sequence), offset: SEGMENT_HEADER_LEN as u64, salt: Salt::new(salt) };
+        (version == RECYCLED_VERSION).then_some(seed)
     }
 
     /// The cluster of a segment, if its header is valid.
@@ -75,30 +98,36 @@ impl SegmentHeader {
         let Some(header) = head.first_chunk().and_then(|head| FileHeader::decode(head, MAGIC)) else {
             return damaged(Damage::SegmentHeader);
         };
-        if header.version != FORMAT_VERSION {
+        if ![ZEROED_VERSION, RECYCLED_VERSION].contains(&header.version) {
             return Err(HeaderError::Version(header.version));
         }
         if header.cluster_id != cluster_id {
             return damaged(Damage::OtherCluster(header.cluster_id));
         }
-        let [sequence, size, zeros @ ..] = header.numbers;
+        let [sequence, size, salt, zero] = header.numbers;
+        let salt = Salt::new(salt);
         if sequence != name.0 {
             return damaged(Damage::OtherSequence(sequence));
         }
-        if zeros != [0; 2] || !size.is_multiple_of(8) || !(SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX).contains(&size) {
+        if zero != 0 || header.version != version(salt) || !size.is_multiple_of(8) || !(SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX).contains(&size) {
             return damaged(Damage::SegmentHeader);
         }
         if file_len < size {
             return damaged(Damage::Length { expected: size });
         }
-        Ok(SegmentHeader { cluster_id, name, size })
+        Ok(SegmentHeader { cluster_id, name, size, salt })
     }
+}
+
+fn version(salt: Salt) -> u32 {
+    if salt.is_recycled() { RECYCLED_VERSION } else { ZEROED_VERSION }
 }
 
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) name: SegmentName,
     pub(crate) size: u64,
+    pub(crate) salt: Salt,
     pub(crate) file: Box<dyn File>,
 }
 
@@ -152,7 +181,7 @@ mod tests {
     const NAME: SegmentName = SegmentName(0x1f);
 
     fn file() -> (SegmentHeader, Vec<u8>) {
-        let header = SegmentHeader { cluster_id: CLUSTER, name: NAME, size: 16 << 20 };
+        let header = SegmentHeader { cluster_id: CLUSTER, name: NAME, size: 16 << 20, salt: Salt::default() };
         let mut file = vec![0; 16 << 20];
         file[..SEGMENT_HEADER_LEN].copy_from_slice(&header.encode());
         (header, file)
@@ -192,10 +221,10 @@ mod tests {
     #[test]
     fn a_newer_format_is_not_reported_as_damage() {
         let (_, mut file) = file();
-        file[8] = 2;
+        file[8] = 3;
         let crc = crc32c(&file[..60]);
         file[60..64].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(SegmentHeader::decode(&file, CLUSTER, NAME), Err(HeaderError::Version(2)));
+        assert_eq!(SegmentHeader::decode(&file, CLUSTER, NAME), Err(HeaderError::Version(3)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::io;
 
 use raft::{ClusterId, CoverageMarks, EntryId, TERM_AND_INDEX_LIMIT};
 
-use crate::disk::{Disk, File};
+use crate::disk::{Disk, File, create_anew};
 use crate::error::{OpenError, StoreError};
 use crate::garbage::TEMPORARY;
 use crate::limits::{SNAPSHOT_READ_LEN, SNAPSHOT_SYNC_LEN};
@@ -396,16 +396,6 @@ pub(crate) fn load(
 
 fn taking_path(last: EntryId) -> String {
     snapshot_path(last) + TEMPORARY
-}
-
-fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn File>> {
-    match disk.create(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            disk.remove(path)?;
-            disk.create(path)
-        }
-        other => other,
-    }
 }
 
 /// Adds bytes to a file of length `len`.

@@ -5,8 +5,11 @@ use std::ops::Range;
 
 use raft::ClusterId;
 
-use crate::disk::{Disk, File, write_zeros};
+use crate::disk::{Disk, File, create_anew, write_zeros};
+use crate::free_segments::FreeSegments;
+use crate::garbage::TEMPORARY;
 use crate::limits::{LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
+use crate::salt::Salt;
 use crate::segment::{Segment, SegmentHeader};
 use crate::segment_name::{LOG_DIR, SegmentName};
 
@@ -25,10 +28,10 @@ pub(crate) struct Spare {
 impl Spare {
     /// A file with nothing but zeros after its header, which is ignored.
     pub(crate) fn unfinished(name: SegmentName, size: u64, file: Box<dyn File>) -> Spare {
-        Spare { segment: Segment { name, size, file }, filled: 0, unsynced: false, following: None }
+        Spare { segment: Segment { name, size, salt: Salt::default(), file }, filled: 0, unsynced: false, following: None }
     }
 
-    /// A file with a complete header and zeros, found by recovery. `finish` must run again.
+    /// A file of its full length with a header, recycled or found by recovery. `finish` must still run.
     pub(crate) fn found(segment: Segment) -> Spare {
         Spare { filled: segment.size, segment, unsynced: false, following: None }
     }
@@ -49,10 +52,42 @@ impl Spare {
         !self.is_ready() && (self.is_filled() || filled * current_len < size * (used + current_len / u128::from(PREPARE_LEAD)))
     }
 
+    /// Whether a free segment of this length can replace it: nothing was done for it yet.
+    pub(crate) fn is_replaceable(&self, segment_len: u64) -> bool {
+        self.filled == 0 && self.segment.size == segment_len
+    }
+
+    /// Replaces its file by that of a free segment, unless that is gone.
+    pub(crate) fn recycle(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, free: &mut FreeSegments, salt: Salt) -> io::Result<()> {
+        let Segment { name, size, .. } = self.segment;
+        if !free.reuse(disk, name, &SegmentHeader { cluster_id, name, size, salt }.encode_empty())? {
+            return Ok(());
+        }
+        *self = Spare::found(Segment { name, size, salt, file: disk.open(&name.path())? });
+        disk.sync_dir(LOG_DIR)
+    }
+
+    fn is_recycled_too_short(&self) -> bool {
+        self.segment.salt.is_recycled() && !self.is_filled()
+    }
+
+    /// Replaces a recycled file by an empty one. With a torn header, its old bytes would look like a damaged log.
+    fn undo_recycling(&mut self, disk: &mut dyn Disk) -> io::Result<()> {
+        let Segment { name, size, .. } = self.segment;
+        let empty = name.path() + TEMPORARY;
+        create_anew(disk, &empty)?;
+        disk.rename(&empty, &name.path())?;
+        *self = Spare::unfinished(name, size, disk.open(&name.path())?);
+        disk.sync_dir(LOG_DIR)
+    }
+
     /// Fills the next slice without waiting for the disk; once all are filled, syncs them; then finishes the segment.
     pub(crate) fn prepare_slice(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, last_batch_len: u64) -> io::Result<()> {
         if self.is_filled() {
             return if self.unsynced { self.sync() } else { self.finish(disk, cluster_id) };
+        }
+        if self.is_recycled_too_short() {
+            return self.undo_recycling(disk); // the disk was full when `make_ready` tried it
         }
         // Slices of a fixed length fell behind large batches, so that a save finally had to wait for the whole rest.
         let slice = (2 * last_batch_len).clamp(PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX);
@@ -87,6 +122,9 @@ impl Spare {
                 disk.sync_dir(LOG_DIR)?;
             }
         }
+        if self.is_recycled_too_short() {
+            self.undo_recycling(disk)?;
+        }
         if self.is_ready() {
             return Ok(());
         }
@@ -110,8 +148,8 @@ impl Spare {
 
     /// Writes the header, then creates the next file.
     pub(crate) fn finish(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId) -> io::Result<()> {
-        let Segment { name, size, file } = &self.segment;
-        file.write_at(0, &SegmentHeader { cluster_id, name: *name, size: *size }.encode())?;
+        let Segment { name, size, salt, file } = &self.segment;
+        file.write_at(0, &SegmentHeader { cluster_id, name: *name, size: *size, salt: *salt }.encode_empty())?;
         file.sync()?;
         let path = name.next().path();
         let following = match disk.create(&path) {

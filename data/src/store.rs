@@ -13,6 +13,7 @@ use crate::cache::Cache;
 use crate::checksum::Seed;
 use crate::disk::{Disk, File, SyncStatus};
 use crate::error::{OpenError, StoreError};
+use crate::free_segments::{FreeSegments, Recycling};
 use crate::garbage::Garbage;
 use crate::identity::Identity;
 use crate::limits::{BATCH_BODY_LEN_MAX, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT, READ_AHEAD_LEN_MAX, READ_LEN_MAX};
@@ -61,6 +62,8 @@ pub struct Store {
     /// Including the header.
     last_batch_len: u64,
     spare: Spare,
+    free: FreeSegments,
+    recycling: Option<Recycling>,
     /// The first segment that was not deleted.
     oldest: SegmentName,
     snapshots: Snapshots,
@@ -118,7 +121,7 @@ impl Store {
     ) -> Result<(Store, Recovered), OpenError> {
         let cluster_id = identity.cluster_id;
         let segment_len = segment_len(options.max_log_bytes.unwrap_or(LOG_BYTES_DEFAULT));
-        let Recovery { mut recovered, places, sealed, oldest, current, used, spare, snapshots, holds_snapshot, mut coverage } =
+        let Recovery { mut recovered, places, sealed, oldest, current, used, spare, free, snapshots, holds_snapshot, mut coverage } =
             recover(&mut disk, cluster_id, survey, segment_len)?;
         if recovered.snapshot.is_some() && !holds_snapshot {
             coverage.mark("an interrupted installation is finished at start");
@@ -135,6 +138,8 @@ impl Store {
             used,
             last_batch_len: 0,
             spare,
+            free,
+            recycling: None,
             oldest,
             snapshots,
             garbage: None,
@@ -311,14 +316,21 @@ impl Store {
         self.pending.is_none() && !self.poisoned && (wanted || self.spare.is_behind(self.used, self.current.size))
     }
 
-    /// Fills a slice of the next segment, or syncs it when it is full. A full disk is not a failure yet: see `no_space`.
+    /// Recycles a file for the next segment, fills a slice of it, or finishes it. A full disk is not a failure yet: see `no_space`.
     pub fn prepare_slice(&mut self) -> Result<(), StoreError> {
         if !self.needs_prepare() && !self.poisoned {
             return Ok(());
         }
         self.poison_on_error(|store| {
             let name = store.spare.segment.name;
-            match store.spare.prepare_slice(&mut *store.disk, store.cluster_id, store.last_batch_len) {
+            let prepared = match store.recycling {
+                Some(recycling) if store.free.count() > 0 && store.spare.is_replaceable(store.segment_len) => {
+                    store.coverage.mark("a segment is recycled");
+                    store.spare.recycle(&mut *store.disk, store.cluster_id, &mut store.free, recycling.salt(name))
+                }
+                _ => store.spare.prepare_slice(&mut *store.disk, store.cluster_id, store.last_batch_len),
+            };
+            match prepared {
                 Err(error) if is_no_space(&error) => store.no_space = true,
                 other => {
                     other.map_err(io_error(name, "preparing"))?;
@@ -335,9 +347,9 @@ impl Store {
         self.no_space || self.waiting.is_some()
     }
 
-    /// Free space on its disk in bytes. `None`: unknown.
+    /// Free space on its disk in bytes, with that of free segments. `None`: unknown.
     pub fn free_bytes(&self) -> Option<u64> {
-        self.disk.free_bytes()
+        Some(self.disk.free_bytes()? + self.free.total_len())
     }
 
     /// Whether a save waits for disk space.
@@ -446,12 +458,13 @@ impl Store {
         if !self.fits(batch_len) {
             self.roll(batch_len)?;
         }
-        let Segment { name, file, .. } = &self.current;
-        let (name, seed) = (*name, Seed { cluster_id: self.cluster_id, segment: *name, offset: self.used });
+        let Segment { name, size, salt, file } = &self.current;
+        let (name, seed) = (*name, Seed { cluster_id: self.cluster_id, segment: *name, offset: self.used, salt: *salt });
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let entries = source.range(fields.first_index, last_index).expect("they were staged, and are not saved yet");
         let (header, padding) = batch::header_and_padding(&seed, fields, count, entries);
-        file.write_tail(self.used, &[&header, entries, padding]).map_err(io_error(name, "write"))?;
+        let end_mark = salt.end_mark(size - self.used - batch_len);
+        file.write_tail(self.used, &[&header, entries, padding, end_mark]).map_err(io_error(name, "write"))?;
 
         if fields.kind == BatchKind::Base {
             self.reset_log(EntryId { index: fields.first_index.prev(), term: fields.last_entry_term });

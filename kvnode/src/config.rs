@@ -13,7 +13,7 @@ pub struct NodeConfig {
     pub identity: Identity,
     /// Drawn at random at every start.
     pub incarnation: Incarnation,
-    /// For the random part of election timeouts.
+    /// For the random part of election timeouts, and the salts of segments. It is never sent.
     pub seed: u64,
     /// Announced to clients.
     pub client_addr: String,

@@ -123,7 +123,7 @@ impl Node {
 
     /// Prepares and frees files of the log. Call it once per turn, after the last `drive`.
     pub fn maintain(&mut self) -> Result<(), NodeError> {
-        Ok(self.replica.maintain()?)
+        Ok(self.replica.maintain(&self.state)?)
     }
 
     /// Before a clean stop: marks the whole log as synced, for the next start.

@@ -74,6 +74,9 @@ impl<W: Write> Printer<W> {
                 self.line(format!("  BAD {error}"));
                 self.damage.push(error.to_string());
             }
+            Record::Segment { name, file_len, header: Some(header) } if header.salt.is_recycled() => {
+                self.line(format!("{name} ({file_len} bytes) recycled"))
+            }
             Record::Segment { name, file_len, header: Some(_) } => self.line(format!("{name} ({file_len} bytes)")),
             Record::Segment { name, file_len, header: None } => self.line(format!("{name} ({file_len} bytes) without a header")),
             Record::Batch { offset, header, intact } => {

@@ -140,7 +140,7 @@ impl Node {
         metrics.gauge("snapshot_bytes", "The newest snapshot", store.snapshot().map_or(0, |snapshot| snapshot.len));
         metrics.gauges(
             "disk_free_bytes",
-            "Free space on the disk with the data",
+            "Free space on the disk with the data, including unused files of the log",
             store.free_bytes().map(|bytes| (Vec::new(), bytes)).into_iter(),
         );
         metrics.gauge("disk_full", "1 if the log has no room, so that this node takes no writes as leader", store.no_space().into());

@@ -12,7 +12,7 @@ pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 mod send_snapshot; // sending a snapshot to a peer
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
 
-use data::{Recovered, Store, StoreError};
+use data::{Recovered, Recycling, Store, StoreError};
 use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft};
 
 use crate::limits;
@@ -25,6 +25,7 @@ use crate::checked_entry::CheckedEntry;
 use crate::config::NodeConfig;
 use crate::event::Event;
 use crate::outbox::Outbox;
+use crate::state::hash::mix;
 use crate::state::members::{Members, membership_of};
 use crate::state::{Applied, Change, State};
 use announcements::{AnnouncedDisk, Announcements, last_start};
@@ -33,6 +34,9 @@ use digests::Digests;
 use incoming_snapshot::SnapshotReceiver;
 use own_snapshot::OwnSnapshot;
 use send_snapshot::SnapshotSender;
+
+/// Below this level a node may be downgraded to a version that cannot read recycled segments.
+const RECYCLING_LEVEL: u16 = 2;
 
 pub(crate) struct Replica {
     pub(crate) config: NodeConfig,
@@ -258,7 +262,11 @@ impl Replica {
     // The log's files.
 
     /// Prepares and frees files, a little at a time.
-    pub(crate) fn maintain(&mut self) -> Result<(), data::StoreError> {
+    pub(crate) fn maintain(&mut self, state: &State) -> Result<(), data::StoreError> {
+        if state.level.level >= RECYCLING_LEVEL {
+            let free_bytes_max = self.config.max_log_bytes.limit(self.store.snapshot());
+            self.store.set_recycling(Recycling { free_bytes_max, secret: mix(self.config.seed) });
+        }
         if self.is_seal_due() {
             self.store.seal()?;
         }

@@ -231,7 +231,7 @@ impl Watch {
 
     fn batch(&mut self, path: &Rc<str>, offset: u64, bytes: &[u8]) {
         let Some(header) = Header::decode(bytes) else { return };
-        let (len, is_base, hard_state, first_index) = (bytes.len() as u64, header.is_base, header.hard_state, header.first_index);
+        let (len, is_base, hard_state, first_index) = (header.batch_len, header.is_base, header.hard_state, header.first_index);
         if self.crashed && !is_base {
             return; // recovery writes the last good batch again
         }
@@ -329,6 +329,7 @@ fn snapshot_index(path: &str) -> Option<Index> {
 
 /// The header of a batch, decoded by the table in `data::batch`, without its code.
 struct Header {
+    batch_len: u64,
     is_base: bool,
     entry_count: usize,
     first_index: Index,
@@ -337,6 +338,8 @@ struct Header {
 }
 
 const HEADER_LEN: usize = 64;
+/// In a recycled segment it is written with each batch, and the next batch overwrites it.
+const END_MARK_LEN: usize = 8;
 const ENTRY_HEADER_LEN: usize = 24;
 
 fn u32_at(bytes: &[u8], at: usize) -> usize {
@@ -350,8 +353,11 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 impl Header {
     /// `None`: zeros, or the header of a segment.
     fn decode(bytes: &[u8]) -> Option<Header> {
-        let is_batch = HEADER_LEN <= bytes.len() && u32_at(bytes, 0) != 0 && bytes.len() == HEADER_LEN + u32_at(bytes, 8);
+        let is_batch = HEADER_LEN <= bytes.len()
+            && u32_at(bytes, 0) != 0
+            && [0, END_MARK_LEN].iter().any(|mark_len| bytes.len() == HEADER_LEN + u32_at(bytes, 8) + mark_len);
         is_batch.then(|| Header {
+            batch_len: (HEADER_LEN + u32_at(bytes, 8)) as u64,
             is_base: u32_at(bytes, 56) == 1,
             entry_count: u32_at(bytes, 12),
             first_index: Index(u64_at(bytes, 16)),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-pub const RARE_PATHS: [&str; 46] = [
+pub const RARE_PATHS: [&str; 47] = [
     // Elections.
     "a leader steps down after a slow sync",
     "a leader that no majority answers steps down",
@@ -39,6 +39,7 @@ pub const RARE_PATHS: [&str; 46] = [
     "an unfinished snapshot is removed at start",
     "the installation of a snapshot waits for a save",
     // Disks.
+    "a segment is recycled",
     "a torn batch is truncated at start",
     "a wiped disk is refused",
     // Calls.

@@ -249,15 +249,15 @@ fn gone(outcome: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// The segment with the last records, and the offset of their end, where the prepared zeros begin.
+/// The segment with the last records, and the offset of their end.
 fn newest_segment(dir: &Path) -> io::Result<(PathBuf, u64)> {
     let mut segments: Vec<PathBuf> = std::fs::read_dir(dir.join("log"))?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
     segments.sort();
     for segment in segments.into_iter().rev() {
-        let bytes = std::fs::read(&segment)?;
-        if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
-            return Ok((segment, last as u64 + 1));
+        let end = data::written_len(&std::fs::read(&segment)?);
+        if end > 0 {
+            return Ok((segment, end as u64));
         }
     }
     Err(io::Error::new(io::ErrorKind::NotFound, "no segment has any data"))

@@ -21,10 +21,10 @@ type Batch = (BatchFields, Vec<Vec<u8>>);
 
 /// A segment with these batches.
 fn segment(name: SegmentName, batches: &[Batch]) -> Vec<u8> {
-    let mut segment = SegmentHeader { cluster_id: CLUSTER, name, size: 1 << 16 }.encode().to_vec();
+    let mut segment = SegmentHeader { cluster_id: CLUSTER, name, size: 1 << 16, salt: Salt::default() }.encode().to_vec();
     for (fields, entries) in batches {
         let mut batch = Vec::new();
-        let seed = Seed { cluster_id: CLUSTER, segment: name, offset: segment.len() as u64 };
+        let seed = Seed { cluster_id: CLUSTER, segment: name, offset: segment.len() as u64, salt: Salt::default() };
         batch::encode(&mut batch, &seed, fields, entries.iter().map(Vec::as_slice));
         segment.extend_from_slice(&batch);
     }

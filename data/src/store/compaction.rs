@@ -1,9 +1,9 @@
 //! Snapshots, compaction of the log, and installation of a received snapshot. Part of [`Store`].
 //!
 //! **Compaction.** The *base* is the entry before the first that can be read. `compact` raises it, never beyond the newest snapshot. A segment is
-//! deleted when all its entries are at or below the base, oldest first, with a sync of the directory each time. The current segment always stays, and
-//! every batch repeats the hard state, so nothing is lost with the deleted ones. After a restart the log begins with the first remaining entry, which
-//! may be below the old base.
+//! deleted, or kept for recycling, when all its entries are at or below the base, oldest first, with a sync of the directory each time. The current
+//! segment always stays, and every batch repeats the hard state, so nothing is lost with the deleted ones. After a restart the log begins with the first
+//! remaining entry, which may be below the old base.
 //!
 //! **Installation.** A snapshot from the leader replaces a log that does not have the snapshot's last entry. First the snapshot is completed, synced
 //! and renamed. Then a *base batch* makes the log begin after it, and repeats the hard state. After a crash before that batch is synced, recovery
@@ -14,9 +14,10 @@ use raft::{EntryId, HardState, Index, Terms};
 
 use crate::batch::{self, BatchFields};
 use crate::error::{OpenError, StoreError};
+use crate::free_segments::Recycling;
 use crate::garbage::Garbage;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS};
-use crate::segment_name::SegmentName;
+use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::snapshots;
 use crate::store::{HARD_STATE_LEN, Store, io_error};
@@ -148,12 +149,27 @@ impl Store {
         Ok(())
     }
 
+    /// From now on unneeded segments are recycled. Until the first call they are deleted.
+    pub fn set_recycling(&mut self, recycling: Recycling) {
+        self.recycling = Some(recycling);
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.no_space() || self.snapshot_no_space()
+    }
+
+    /// How many unneeded segments are kept. On a full disk their space is worth more.
+    fn free_count_max(&self) -> u64 {
+        let recycling = self.recycling.filter(|_| !self.is_disk_full());
+        recycling.map_or(0, |recycling| recycling.free_bytes_max / self.segment_len + 1)
+    }
+
     /// Whether there are unneeded files. Call `trim_slice` once per tick while there are.
     pub fn needs_trim(&self) -> bool {
         // Not while a save is pending, since it may be the first batch of its segment. But a save that waits for disk space is not written yet, and
         // this may make room.
         let unneeded = self.garbage.is_some() || self.oldest < self.oldest_needed() || self.snapshots.removable().is_some();
-        !self.poisoned && self.pending.is_none() && unneeded
+        !self.poisoned && self.pending.is_none() && (unneeded || self.free.count() > self.free_count_max())
     }
 
     /// Whether there are so many that one `trim_slice` per tick is not enough.
@@ -179,10 +195,20 @@ impl Store {
                     store.snapshots.forget(last);
                     snapshot_path(last)
                 }
+                None if store.free.count() > store.free_count_max() => {
+                    let is_urgent = store.is_disk_full();
+                    let failed = |source| StoreError::Io { file: LOG_DIR.to_owned(), what: "removing", source };
+                    store.garbage = store.free.discard(&mut *store.disk, is_urgent).map_err(failed)?;
+                    return Ok(());
+                }
                 None => {
                     let name = store.oldest;
                     store.reader.take_if(|(reader, _)| *reader == name);
                     store.oldest = name.next();
+                    let is_wanted = store.free.count() < store.free_count_max();
+                    if is_wanted && store.free.try_add(&mut *store.disk, name).map_err(io_error(name, "removing"))? {
+                        return Ok(());
+                    }
                     name.path()
                 }
             };

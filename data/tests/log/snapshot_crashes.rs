@@ -97,10 +97,10 @@ fn second_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
 }
 
 /// A way in which power may be lost, or the process alone.
-type Crash = fn(&FakeDisk);
+pub(crate) type Crash = fn(&FakeDisk);
 
 /// All of them.
-const CRASHES: [(&str, Crash); 9] = [
+pub(crate) const CRASHES: [(&str, Crash); 9] = [
     ("killed", FakeDisk::kill),
     ("all unsynced lost", FakeDisk::crash_losing_all),
     ("names without bytes", FakeDisk::crash_keeping_names),
@@ -133,7 +133,7 @@ fn a_crash_at_any_step_of_a_snapshot_loses_nothing_that_was_acknowledged() {
 
 /// Opens the disk; every recovery cut short at one of its steps, and then finished, must come to something that may be, and to the same
 /// if it was shown before. Afterwards the node works. Returns how many recoveries were cut short.
-fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str) -> u64 {
+pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str) -> u64 {
     let straight = disk.fork();
     let before = straight.steps();
     let mut found = known.clone();

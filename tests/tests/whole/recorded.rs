@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use clerk::{Purpose, Token};
+use tests::client::Client;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, Ran};
@@ -102,6 +103,44 @@ fn record(dir: &Path) {
     std::fs::write(dir.join("token"), token.to_string()).expect("it can be written");
 }
 
+/// A node with a copy of the recorded directory. It does not run yet.
+fn recorded_node(version: &Path) -> Cluster {
+    let mut cluster = Cluster::prepare(1);
+    let node = &mut cluster.nodes[0];
+    std::fs::remove_dir_all(&node.data_dir).expect("its directory");
+    copy(&version.join("n1"), &node.data_dir, &with_zeros);
+    node.run_args = ["--listen-peer".to_owned(), node.peer_addr.clone()].into();
+    cluster
+}
+
+fn dump_files(cluster: &Cluster) -> String {
+    let printed = Ran::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()]).expect_code(0).stdout;
+    String::from_utf8(printed).expect("a text")
+}
+
+#[test]
+fn segments_are_recycled_only_above_the_level_of_the_first_version() {
+    let mut cluster = recorded_node(&Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/0.2.0"));
+    cluster.run_args = ["--max-log-bytes", "64KiB"].map(String::from).into();
+    for (pinned, is_recycled) in [("1", false), ("none", true)] {
+        cluster.start_node(0);
+        cluster.wait_healthy();
+        cluster.kvcli(["cluster", "pin-level", pinned]).expect_code(0);
+        let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
+        // Unneeded files are freed at ticks, and each round has some.
+        for _ in 0..5 {
+            for _ in 0..40 {
+                client.put("key", pinned.repeat(4000 / pinned.len())).expect("a put");
+            }
+            cluster.wait_healthy();
+        }
+        assert!(cluster.terminate(0).success());
+        assert_eq!(dump_files(&cluster).contains(" recycled\n"), is_recycled, "pinned at {pinned}");
+    }
+    cluster.start_node(0);
+    assert!(cluster.kvcli(["get", "key"]).expect_code(0).stdout.starts_with(b"nonenone"));
+}
+
 #[test]
 fn data_of_every_version_is_read() {
     let versions = Path::new(env!("CARGO_MANIFEST_DIR")).join("compat");
@@ -114,13 +153,8 @@ fn data_of_every_version_is_read() {
         if !version.is_dir() {
             continue;
         }
-        let mut cluster = Cluster::prepare(1);
-        let node = &mut cluster.nodes[0];
-        std::fs::remove_dir_all(&node.data_dir).expect("its directory");
-        copy(&version.join("n1"), &node.data_dir, &with_zeros);
-        node.run_args = ["--listen-peer".to_owned(), node.peer_addr.clone()].into();
-        let printed = Ran::kvnode(["dump".as_ref(), node.data_dir.as_os_str()]).expect_code(0).stdout;
-        let printed = String::from_utf8(printed).expect("a text");
+        let mut cluster = recorded_node(&version);
+        let printed = dump_files(&cluster);
         let kinds = [" put ", " append ", " cas ", " delete ", " incr ", " announce ", " level ", " members ", " no-op", " session "];
         let since_0_3: &[&str] = if version.ends_with("0.2.0") {
             &[]

@@ -1,0 +1,221 @@
+//! Recycled segments: old bytes never count, no crash looks like damage, and damage is still found.
+
+use data::fake::FakeDisk;
+use data::{Disk, OpenError, Record, Recycling, SEGMENT_HEADER_LEN, StoreError};
+use fastrand::Rng;
+use raft::HardState;
+
+use crate::common::{batches, identity, new_disk};
+use crate::snapshot_crashes::{CRASHES, recover_through_crashes};
+use crate::snapshot_model::{Known, Node};
+
+/// Five segments of 4 KiB are kept.
+const RECYCLING: Recycling = Recycling { free_bytes_max: 16 << 10, secret: 0x1122_3344_5566_7788 };
+
+fn open<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
+    let mut node = Node::open(disk, known).expect("no crash leaves damage");
+    node.store.set_recycling(RECYCLING);
+    node
+}
+
+/// One batch for each length of a payload.
+fn append(node: &mut Node<'_>, lens: &[usize]) -> Result<(), StoreError> {
+    for len in lens {
+        node.append(*len)?;
+        (0..3).try_for_each(|_| node.prepare())?;
+    }
+    Ok(())
+}
+
+fn compact(node: &mut Node<'_>) -> Result<(), StoreError> {
+    node.commit()?;
+    let last = node.model().last_index();
+    node.take(last, 1 << 20)?;
+    node.compact(last)?;
+    while node.trim()? {}
+    Ok(())
+}
+
+/// A log whose last segments are recycled, and which has free ones.
+fn recycled_log() -> (FakeDisk, Known) {
+    let (disk, mut known) = (new_disk(), Known::new());
+    let mut node = open(&disk, &mut known);
+    node.new_term(1).unwrap();
+    append(&mut node, &[65_000]).unwrap();
+    for count in [32, 12] {
+        append(&mut node, &vec![904; count]).and_then(|()| compact(&mut node)).unwrap();
+    }
+    assert!(is_all_recycled(&disk));
+    assert_eq!(free_count(&disk), 5);
+    (disk, known)
+}
+
+fn is_all_recycled(disk: &FakeDisk) -> bool {
+    let mut is_all = true;
+    let mut see = |record: Record<'_>| match record {
+        Record::Segment { header: Some(header), .. } => is_all &= header.salt.is_recycled(),
+        Record::Bad { .. } => panic!("{record:?}"),
+        _ => {}
+    };
+    data::inspect(&mut disk.clone(), &mut see).unwrap();
+    is_all
+}
+
+fn free_count(disk: &FakeDisk) -> usize {
+    disk.files().iter().filter(|path| path.contains(".free")).count()
+}
+
+fn is_refused(disk: &FakeDisk) -> bool {
+    matches!(data::verify(&mut disk.clone(), &identity()), Err(OpenError::Corrupt { .. }))
+}
+
+#[test]
+fn a_steady_log_needs_no_new_segments_even_across_restarts() {
+    let (disk, mut known) = recycled_log();
+    for _ in 0..5 {
+        disk.crash_losing_all();
+        let mut node = open(&disk, &mut known);
+        append(&mut node, &[904; 14]).unwrap(); // new batches end where old ones begin
+        assert!(is_all_recycled(&disk));
+        compact(&mut node).unwrap();
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_recycling_loses_nothing() {
+    let (start, known) = recycled_log();
+    // One batch fills a segment to its last byte, and one is too long for it.
+    let run = |node: &mut Node<'_>| {
+        append(node, &[2000, 3944, 1500, 10])?;
+        compact(node)?;
+        append(node, &[3000, 6000, 3000, 3000])
+    };
+    for steps in 0.. {
+        let (disk, mut known) = (start.fork(), known.clone());
+        let mut node = open(&disk, &mut known);
+        disk.stop_after(steps);
+        if run(&mut node).is_ok() {
+            return assert!(steps > 60, "{steps} steps");
+        }
+        for (number, (what, crash)) in (steps..).zip(CRASHES) {
+            let (disk, what) = (disk.fork(), format!("step {steps}, {what}"));
+            crash(&disk);
+            drop(known.clone().open(&disk.fork()).unwrap_or_else(|error| panic!("{what}: {error}")));
+            if number % 10 < effort::share(10) {
+                recover_through_crashes(&disk, &known, &what);
+            }
+        }
+    }
+}
+
+#[test]
+fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
+    let (start, known) = recycled_log();
+    for seed in 0..effort::share(500) {
+        println!("seed={seed}");
+        let (mut rng, disk, mut known) = (Rng::with_seed(seed), start.fork(), known.clone());
+        for _ in 0..12 {
+            let mut node = open(&disk, &mut known);
+            let fail = rng.choice([FakeDisk::stop_after, FakeDisk::fail_sync_after, FakeDisk::fail_write_after]).unwrap();
+            fail(&disk, rng.u64(..25));
+            let mut step = || if rng.u8(..8) == 0 { compact(&mut node) } else { append(&mut node, &[rng.usize(..70) * rng.usize(..70)]) };
+            while step().is_ok() {}
+            disk.crash(rng.u64(..));
+        }
+    }
+}
+
+#[test]
+fn a_torn_end_mark_is_written_again() {
+    let (disk, mut known) = recycled_log();
+    let mut node = open(&disk, &mut known);
+    append(&mut node, &[3000, 3000]).unwrap();
+    disk.stop_after(1);
+    node.append(104).expect_err("it is written, and not synced");
+    disk.kill();
+    disk.crash_tearing_at(batches(&disk).pop().unwrap().2);
+    // Before the last segment, a missing mark would be damage.
+    append(&mut open(&disk, &mut known), &[3000]).unwrap();
+    open(&disk, &mut known);
+}
+
+#[test]
+fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
+    let (disk, mut known) = recycled_log();
+    let mut node = open(&disk, &mut known);
+    append(&mut node, &[904; 6]).and_then(|()| node.store.seal()).unwrap();
+    for (path, offset, len) in batches(&disk).into_iter().rev().skip(1) {
+        for at in effort::sample(offset..offset + len) {
+            let damaged = disk.fork();
+            damaged.flip(&path, at, 0x10);
+            assert!(is_refused(&damaged), "{path}, byte {at}");
+        }
+        let (damaged, mut bytes) = (disk.fork(), disk.content(&path).unwrap());
+        bytes[offset.try_into().unwrap()..(offset + len).try_into().unwrap()].fill(0);
+        damaged.set_content(&path, &bytes);
+        assert!(is_refused(&damaged), "{path}, zeros at {offset}");
+    }
+}
+
+#[test]
+fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
+    let (disk, mut known) = recycled_log();
+    append(&mut open(&disk, &mut known), &[3000, 3000, 100, 100]).unwrap();
+    for (path, offset, _) in batches(&disk).into_iter().rev().skip(1).take(2) {
+        let (damaged, mut bytes) = (disk.fork(), disk.content(&path).unwrap());
+        let end = data::written_len(&bytes);
+        bytes.copy_within(end..end + 8, offset.try_into().unwrap());
+        damaged.set_content(&path, &bytes);
+        assert!(is_refused(&damaged), "{path}, offset {offset}");
+    }
+}
+
+#[test]
+fn batches_that_were_forged_without_the_secret_are_old_bytes() {
+    let (start, known) = recycled_log();
+    let [(disk, mut known), (forged, _)] = [(1 << 40, &[][..]), (2 << 40, &[100; 3])].map(|(secret, more)| {
+        let (disk, mut known) = (start.fork(), known.clone());
+        let mut node = open(&disk, &mut known);
+        node.store.set_recycling(Recycling { secret, ..RECYCLING });
+        append(&mut node, &[3000; 3]).and_then(|()| append(&mut node, more)).unwrap();
+        (disk, known)
+    });
+    let (path, ..) = batches(&disk).pop().unwrap();
+    let mut bytes = disk.content(&path).unwrap();
+    let end = data::written_len(&bytes);
+    assert!(SEGMENT_HEADER_LEN < end);
+    bytes[end..].copy_from_slice(&forged.content(&path).unwrap()[end..]);
+    disk.set_content(&path, &bytes);
+    open(&disk, &mut known); // compares the log with the model
+}
+
+#[test]
+fn free_segments_are_deleted_when_the_disk_is_full() {
+    let (disk, mut known) = recycled_log();
+    let mut node = open(&disk, &mut known);
+    disk.set_space(Some(disk.used()));
+    node.take(node.model().last_index(), 1 << 20).unwrap();
+    while node.trim().unwrap() {}
+    assert_eq!((node.given_up, free_count(&disk)), (1, 0));
+}
+
+#[test]
+fn an_operator_may_delete_free_segments_while_the_node_runs() {
+    for free_bytes_max in [RECYCLING.free_bytes_max, 0] {
+        let (mut disk, mut known) = recycled_log();
+        let mut node = open(&disk, &mut known);
+        disk.files().iter().filter(|path| path.ends_with(".free")).for_each(|path| disk.remove(path).unwrap());
+        node.store.set_recycling(Recycling { free_bytes_max, ..RECYCLING });
+        while node.trim().unwrap() {}
+        append(&mut node, &[904; 14]).unwrap();
+        open(&disk, &mut known);
+    }
+}
+
+#[test]
+fn replacing_a_directory_deletes_its_free_segments() {
+    let (mut disk, _) = recycled_log();
+    let meta = data::verify(&mut disk, &identity()).unwrap().snapshot.unwrap().meta;
+    data::replace(&mut disk, &identity(), HardState { term: meta.last.term, voted_for: None }, meta, |_| false).unwrap();
+    assert_eq!(free_count(&disk), 0);
+}
