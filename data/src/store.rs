@@ -387,6 +387,11 @@ impl Store {
         self.get_or_load(index, self.last_index(), READ_AHEAD_LEN_MAX)
     }
 
+    /// One encoded entry, if it is in memory.
+    pub fn cached_entry(&self, index: Index) -> Option<&[u8]> {
+        self.cache.get(index).or_else(|| self.loaded.get(index))
+    }
+
     /// Moves the coverage marks hit since the last call to `out`.
     pub fn take_coverage(&mut self, out: &mut Vec<&'static str>) {
         self.coverage.take(out);
@@ -534,7 +539,7 @@ impl Store {
 
     /// An entry from memory. If it is not there, loads it with those after it: up to `last`, and up to `len_max` bytes of its segment.
     fn get_or_load(&mut self, index: Index, last: Index, len_max: usize) -> Result<&[u8], StoreError> {
-        if self.cache.get(index).is_none() && self.loaded.get(index).is_none() {
+        if self.cached_entry(index).is_none() {
             let place = |index| self.places[self.position(index)];
             let first = place(index);
             let later = (index.0 + 1..=last.0).map(Index).take_while(|index| self.cache.get(*index).is_none()).map(place);
@@ -542,7 +547,7 @@ impl Store {
             let places: Vec<Place> = std::iter::once(first).chain(near).collect();
             self.poison_on_error(|store| store.load(index, &places))?;
         }
-        Ok(self.cache.get(index).or_else(|| self.loaded.get(index)).expect("it was just loaded"))
+        Ok(self.cached_entry(index).expect("it was just loaded"))
     }
 
     /// Loads entries of one segment with one read, and checks each. Headers of batches may lie between them.

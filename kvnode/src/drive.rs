@@ -7,7 +7,7 @@ use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
-use crate::limits::TELL_COMMIT_AFTER_US;
+use crate::limits::{PREFETCHED_ENTRIES_MAX, TELL_COMMIT_AFTER_US};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
@@ -75,6 +75,10 @@ impl Node {
         let first = self.state.last_applied().index.next();
         while self.state.last_applied().index < self.apply_until {
             let index = self.state.last_applied().index.next();
+            if (index.0 - first.0).is_multiple_of(PREFETCHED_ENTRIES_MAX as u64) && index < self.apply_until {
+                let next = (index.0..=self.apply_until.0).take(PREFETCHED_ENTRIES_MAX);
+                self.state.prefetch(next.map_while(|index| self.replica.store.cached_entry(Index(index))));
+            }
             let entry = self.replica.store.entry(index)?;
             let Some(applied) = self.state.apply(index, entry)? else { return Ok(()) }; // nothing may be read before the next calls have finished it
             TooOld::check(&self.state.level, self.replica.config.level_max)?;

@@ -31,6 +31,9 @@ pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 /// repeats. One save is one batch, so this is well below the longest batch.
 pub const UNSAVED_BYTES_MAX: usize = 16 << 20;
 
+/// Entries whose keys are looked up together before they are applied. Their records fit into the processor's first cache.
+pub(crate) const PREFETCHED_ENTRIES_MAX: usize = 64;
+
 /// Bytes of entries in one append. A larger entry is sent alone.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 

@@ -23,11 +23,11 @@ pub(crate) mod views; // a map as of one position, read in slices
 use data::SnapshotMeta;
 use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId, Term};
 use wire::client::{Value, WriteOutcome, Written};
-use wire::command::{CallId, ClusterLevel, Command, Op};
+use wire::command::{CallId, ClusterLevel, Command, Op, likely_key};
 use wire::{LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
-use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
+use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK, PREFETCHED_ENTRIES_MAX};
 use keyspace::Keyspace;
 use members::Members;
 use sessions::{Admission, Sessions};
@@ -141,6 +141,13 @@ impl State {
     /// Whether the next entry is applied in part. Then nothing may be read.
     pub fn is_partial(&self) -> bool {
         self.deleted.is_some()
+    }
+
+    /// Loads the keys that these entries write into the processor's cache. It changes nothing, but `apply` is faster afterwards.
+    pub(crate) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) {
+        let mut keys = Vec::with_capacity(PREFETCHED_ENTRIES_MAX);
+        keys.extend(entries.map(payload).filter_map(likely_key));
+        self.keyspace.prefetch(&keys);
     }
 
     /// Applies the next entry. `entry` is its header and payload. `None`: a part of it is applied; call it again.

@@ -102,6 +102,10 @@ impl Keyspace {
         self.map.get_many(keys).into_iter().map(move |slot| slot.map(|slot| self.value(slot, now_ms)))
     }
 
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+        self.map.prefetch(keys);
+    }
+
     fn value(&self, Slot { value, version, modified, lease, .. }: Slot<&[u8]>, now_ms: u64) -> Value {
         Value { value: value.to_vec(), version, modified, lease: lease.map(|lease| self.leases.of_key(lease, now_ms)) }
     }

@@ -35,13 +35,18 @@ impl Map {
         self.leaves.value(self.leaves.find(key)).get(key)
     }
 
-    /// Like `get` of each key. Most time of a `get` is spent waiting for memory. Here the processor waits for all records at once.
+    /// Like `get` of each key, but faster.
     pub(crate) fn get_many(&self, keys: &[&[u8]]) -> Vec<Option<Slot<&[u8]>>> {
+        self.prefetch(keys).into_iter().zip(keys).map(|(leaf, key)| leaf.get(key)).collect()
+    }
+
+    /// Most time of a lookup is spent waiting for memory. Here the processor waits for the records of all keys at once. Returns their leaves.
+    pub(super) fn prefetch(&self, keys: &[&[u8]]) -> Vec<&Leaf> {
         let leaves: Vec<&Leaf> = keys.iter().map(|key| self.leaves.value(self.leaves.find(key))).collect();
         leaves.iter().for_each(|leaf| prefetch(leaf.places()));
         let records: Vec<&[u8]> = leaves.iter().zip(keys).map(|(leaf, key)| leaf.likely_record(key)).collect();
         records.into_iter().for_each(prefetch);
-        leaves.into_iter().zip(keys).map(|(leaf, key)| leaf.get(key)).collect()
+        leaves
     }
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
