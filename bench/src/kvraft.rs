@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use wire::{CallId, Condition, FrameBuffer, Hello, KeyWrite, NodeStatus, Op, OwnedTransaction, Reply, Request};
 use wire::{RoleName, SessionId, WriteOutcome, Written};
 
-use crate::load::{Call, Figures, Load, Plan};
+use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 use crate::process::{free_addresses, wait_for, wait_in_steps};
@@ -44,9 +44,9 @@ impl Kvraft {
         for _ in 0..point.connections {
             let session = SessionId(self.session_ids.borrow_mut().u128(..));
             let first_call = CallId { session, birth_index: leader.applied_index, seq: 1, first_unanswered: 1 };
-            connections.push((connect(&leader.client_addr).await?, Session { first_call, command: Vec::new() }));
+            connections.push((connect(&leader.client_addr)?, Session { first_call, command: Vec::new() }));
         }
-        let figures = Load::run(point, plan, connections, pipeline::client).await?;
+        let figures = pipeline::run(point, plan, connections).await?;
         if figures.errors > 0 {
             self.nodes.iter().for_each(|node| eprintln!("the log of {}:{}", node.name, node.log_end(5)));
         }
@@ -58,7 +58,7 @@ impl Kvraft {
         wait_for(async || {
             let mut all = Vec::new();
             for node in &self.nodes {
-                all.push(status(&node.client_addr).await.with_context(|| format!("{} does not answer:{}", node.name, node.log_end(5)))?);
+                all.push(status(&node.client_addr).with_context(|| format!("{} does not answer:{}", node.name, node.log_end(5)))?);
             }
             all.into_iter().find(|status| status.role == RoleName::Leader && status.formed).context("kvraft has no leader")
         })
@@ -72,7 +72,7 @@ impl Kvraft {
         node.kill()?;
         let started = Instant::now();
         node.start(node.run_command(), nodes::spawn)?;
-        let get = async || match call(&node.client_addr, &Request::Get { key: b"key" }).await? {
+        let get = async || match call(&node.client_addr, &Request::Get { key: b"key" })? {
             Reply::Value { .. } => Ok(started.elapsed()),
             other => bail!("{other:?}"),
         };
@@ -89,11 +89,11 @@ impl Kvraft {
     }
 }
 
-async fn connect(address: &str) -> Result<Connection> {
-    let mut connection = Connection::open(address).await?;
+fn connect(address: &str) -> Result<Connection> {
+    let mut connection = Connection::open(address)?;
     wire::encode_hello(&Hello::Client { cluster_id: None, token: None }, &mut connection.output);
     loop {
-        connection.exchange().await?;
+        connection.exchange()?;
         if let Some(frame) = connection.input.next()? {
             wire::decode_welcome(frame)?.map_err(|refused| anyhow!("{refused:?}"))?;
             return Ok(connection);
@@ -102,19 +102,19 @@ async fn connect(address: &str) -> Result<Connection> {
 }
 
 /// One request on a connection of its own.
-async fn call(address: &str, request: &Request<'_>) -> Result<Reply> {
-    let mut connection = connect(address).await?;
+fn call(address: &str, request: &Request<'_>) -> Result<Reply> {
+    let mut connection = connect(address)?;
     wire::encode_request(1, request, &mut connection.output);
     loop {
-        connection.exchange().await?;
+        connection.exchange()?;
         if let Some(frame) = connection.input.next()? {
             return Ok(wire::decode_reply(frame)?.1);
         }
     }
 }
 
-async fn status(address: &str) -> Result<NodeStatus> {
-    match call(address, &Request::Status).await? {
+fn status(address: &str) -> Result<NodeStatus> {
+    match call(address, &Request::Status)? {
         Reply::Status(status) => Ok(*status),
         other => bail!("{other:?}"),
     }

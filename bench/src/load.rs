@@ -121,7 +121,7 @@ impl Load {
         }
     }
 
-    fn failed(&self, error: Error) {
+    pub(crate) fn failed(&self, error: Error) {
         if self.errors.replace(self.errors.get() + 1) == 0 {
             eprintln!("first error of this run: {error:#}");
         }

@@ -11,7 +11,7 @@ mod guard; // instructions per call
 mod kvraft; // its processes and its protocol
 mod load; // the calls of one run, and their figures
 mod options; // the command line
-mod pipeline; // calls in flight on one connection
+mod pipeline; // calls in flight on many connections
 mod point; // what is measured
 mod probe; // the speed of disk and loopback
 mod process; // a server of another store

@@ -1,16 +1,24 @@
-//! Calls in flight on one connection. All due requests share one write, and all replies of a read share one look at the clock.
+//! Calls in flight on many connections, in one loop. All due requests of a connection share one write, and all replies of a read share one look at the clock.
+//!
+//! The generator shares the processor with the store, so it must be cheap. A task for each connection would cost a microsecond more per call.
 
 use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::os::fd::AsRawFd;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use mio::{Events, Interest, Poll, Token, unix::SourceFd};
 use wire::{FrameBuffer, limits::FRAME_BODY_LEN_MAX};
 
-use crate::load::{Call, Load};
-use crate::point::Operation;
+use crate::load::{Call, Figures, Load, Plan};
+use crate::point::{Operation, Point};
+use crate::process::WAIT_MAX;
+
+/// How often the loop lets other tasks run: they notice an interrupt, or a store that does not answer.
+const YIELD_EVERY: Duration = Duration::from_millis(100);
 
 /// The calls of a connection have ids from 1.
 pub(crate) trait Protocol {
@@ -19,6 +27,7 @@ pub(crate) trait Protocol {
     fn decode(&mut self, input: &mut FrameBuffer) -> Result<Option<(u64, Result<()>)>>;
 }
 
+/// It blocks, until `run` takes it.
 pub(crate) struct Connection {
     stream: TcpStream,
     pub(crate) input: FrameBuffer,
@@ -26,49 +35,128 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) async fn open(address: &str) -> Result<Connection> {
-        let stream = TcpStream::connect(address).await?;
+    pub(crate) fn open(address: &str) -> Result<Connection> {
+        let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(WAIT_MAX))?;
         Ok(Connection { stream, input: FrameBuffer::new(FRAME_BODY_LEN_MAX), output: Vec::new() })
     }
 
     /// Sends all output, then waits for some input.
-    pub(crate) async fn exchange(&mut self) -> Result<()> {
-        self.stream.write_all(&self.output).await?;
-        self.output.clear();
-        let len = self.stream.read(self.input.space()).await?;
-        ensure!(len > 0, "the server closed the connection");
-        self.input.filled(len);
+    pub(crate) fn exchange(&mut self) -> Result<()> {
+        self.send()?;
+        let pending_len = self.input.pending_len();
+        self.receive()?;
+        ensure!(pending_len < self.input.pending_len(), "no answer for {WAIT_MAX:?}");
         Ok(())
+    }
+
+    /// Writes as much as the socket takes.
+    fn send(&mut self) -> Result<()> {
+        while !self.output.is_empty()
+            && let Some(len) = unless_blocked(self.stream.write(&self.output))?
+        {
+            self.output.drain(..len);
+        }
+        Ok(())
+    }
+
+    /// Reads once. Returns whether the socket may have more.
+    fn receive(&mut self) -> Result<bool> {
+        let space = self.input.space();
+        let Some(len) = unless_blocked(self.stream.read(space))? else { return Ok(false) };
+        ensure!(len > 0, "the server closed the connection");
+        let is_full = len == space.len();
+        self.input.filled(len);
+        Ok(is_full)
     }
 }
 
-pub(crate) async fn client((mut connection, mut protocol): (Connection, impl Protocol), load: Rc<Load>) -> Result<()> {
-    // When each call from `first_unanswered` on was sent. `None`: it is answered.
-    let mut calls = VecDeque::with_capacity(load.point.depth);
-    let (mut first_unanswered, mut now) = (1, Instant::now());
-    loop {
+fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+pub(crate) async fn run(point: Point, plan: Plan, connections: Vec<(Connection, impl Protocol + 'static)>) -> Result<Figures> {
+    let clients = connections.into_iter().map(|(connection, protocol)| Client::new(connection, protocol)).collect();
+    Load::run(point, plan, vec![clients], run_clients).await
+}
+
+async fn run_clients(clients: Vec<Client<impl Protocol>>, load: Rc<Load>) -> Result<()> {
+    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(clients.len()));
+    for (number, Client { connection: Connection { stream, .. }, .. }) in clients.iter().enumerate() {
+        stream.set_nonblocking(true)?;
+        // Each is writable at once, and then makes its first calls.
+        poll.registry().register(&mut SourceFd(&stream.as_raw_fd()), Token(number), Interest::READABLE | Interest::WRITABLE)?;
+    }
+    let (mut running, mut memory, mut yielded) = (clients.len(), Vec::new(), Instant::now());
+    let mut clients: Vec<_> = clients.into_iter().map(Some).collect();
+    while running > 0 {
+        match poll.poll(&mut events, Some(YIELD_EVERY)) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            other => other?,
+        }
+        for event in &events {
+            let has_ended = |client: &mut Client<_>| client.step(&load, &mut memory).map_err(|error| load.failed(error)) != Ok(true);
+            running -= usize::from(clients[event.token().0].take_if(has_ended).is_some());
+        }
+        if yielded.elapsed() > YIELD_EVERY {
+            tokio::task::yield_now().await;
+            yielded = Instant::now();
+        }
+    }
+    Ok(())
+}
+
+struct Client<P> {
+    connection: Connection,
+    protocol: P,
+    first_unanswered: u64,
+    /// When each call from `first_unanswered` on was sent. `None`: it is answered.
+    calls: VecDeque<Option<Instant>>,
+}
+
+impl<P: Protocol> Client<P> {
+    fn new(mut connection: Connection, protocol: P) -> Client<P> {
+        connection.input.return_memory(&mut Vec::new());
+        Client { connection, protocol, first_unanswered: 1, calls: VecDeque::new() }
+    }
+
+    /// Reads replies, and sends the next requests. Returns whether any are unanswered. All clients read into the same `memory`.
+    fn step(&mut self, load: &Load, memory: &mut Vec<u8>) -> Result<bool> {
+        self.connection.input.borrow_memory(memory);
+        let now = loop {
+            let (has_more, now) = (self.connection.receive()?, Instant::now());
+            self.take_replies(load, now)?;
+            if !has_more {
+                break now;
+            }
+        };
+        self.connection.input.return_memory(memory);
         // Counted calls go in whole batches, so that the server's work does not depend on timing.
-        if calls.is_empty() || !load.is_counted() {
-            while calls.len() < load.point.depth
+        if self.calls.is_empty() || !load.is_counted() {
+            while self.calls.len() < load.point.depth
                 && let Some(call) = load.next_call(now)
             {
-                let id = first_unanswered + calls.len() as u64;
-                protocol.encode(load.point.operation, &call, id, first_unanswered, &mut connection.output);
-                calls.push_back(Some(now));
+                let id = self.first_unanswered + self.calls.len() as u64;
+                self.protocol.encode(load.point.operation, &call, id, self.first_unanswered, &mut self.connection.output);
+                self.calls.push_back(Some(now));
             }
         }
-        if calls.is_empty() {
-            return Ok(());
-        }
-        connection.exchange().await?;
-        now = Instant::now();
-        while let Some((id, outcome)) = protocol.decode(&mut connection.input)? {
-            let sent = calls.get_mut(id.wrapping_sub(first_unanswered) as usize).and_then(Option::take);
+        self.connection.send()?;
+        Ok(!self.calls.is_empty())
+    }
+
+    fn take_replies(&mut self, load: &Load, now: Instant) -> Result<()> {
+        while let Some((id, outcome)) = self.protocol.decode(&mut self.connection.input)? {
+            let sent = self.calls.get_mut(id.wrapping_sub(self.first_unanswered) as usize).and_then(Option::take);
             load.answered(sent.context("a reply without a request")?, now, outcome);
         }
-        while calls.pop_front_if(|sent| sent.is_none()).is_some() {
-            first_unanswered += 1;
+        while self.calls.pop_front_if(|sent| sent.is_none()).is_some() {
+            self.first_unanswered += 1;
         }
+        Ok(())
     }
 }

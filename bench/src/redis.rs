@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use tempfile::TempDir;
 use wire::FrameBuffer;
 
-use crate::load::{Call, Figures, Load, Plan};
+use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 use crate::process::{Process, free_addresses, wait_for};
@@ -36,18 +36,18 @@ impl Redis {
     }
 
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
-        wait_for(async || self.check_replicas().await).await.context("Redis is not ready")?;
+        wait_for(async || self.check_replicas()).await.context("Redis is not ready")?;
         let mut connections = Vec::new();
         for _ in 0..point.connections {
-            connections.push((Connection::open(&self.primary).await?, Resp { replies: 0 }));
+            connections.push((Connection::open(&self.primary)?, Resp { replies: 0 }));
         }
-        Load::run(point, plan, connections, pipeline::client).await
+        pipeline::run(point, plan, connections).await
     }
 
-    async fn check_replicas(&self) -> Result<()> {
-        let mut connection = Connection::open(&self.primary).await?;
+    fn check_replicas(&self) -> Result<()> {
+        let mut connection = Connection::open(&self.primary)?;
         encode_command(&[b"WAIT", b"2", b"1000"], &mut connection.output);
-        connection.exchange().await?;
+        connection.exchange()?;
         ensure!(connection.input.pending() == b":2\r\n", "a replica is missing");
         Ok(())
     }
