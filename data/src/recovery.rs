@@ -199,8 +199,9 @@ struct Torn {
 
 fn survey_log(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<LogSurvey, OpenError> {
     let (oldest, names) = segments(disk)?;
-    let last_used = last_used(disk, oldest, &names)?;
+    // One buffer for all: once glibc has freed a large one, it keeps the memory of later ones.
     let mut bytes = Vec::new();
+    let last_used = last_used(disk, oldest, &names, &mut bytes)?;
     let (mut replay, mut last, mut torn) = (Replay::new(oldest == SegmentName::FIRST), None, None);
     for name in names.into_iter().take_while(|name| *name <= last_used) {
         let file = open(disk, name)?;
@@ -248,13 +249,13 @@ fn segments(disk: &mut dyn Disk) -> Result<(SegmentName, Vec<SegmentName>), Open
 }
 
 /// The last segment in which a batch was started. After it come the spare segment and, if that is complete, one more empty file.
-fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName]) -> Result<SegmentName, OpenError> {
+fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName], bytes: &mut Vec<u8>) -> Result<SegmentName, OpenError> {
     let mut unused = 0;
     let mut last_len = 0;
     for name in names.iter().rev() {
         let file = open(disk, *name)?;
         let file_len = file_len(*name, &*file)?;
-        if is_unused(&*file).map_err(io_error(*name))? {
+        if is_unused(&*file, bytes).map_err(io_error(*name))? {
             unused += 1;
             last_len = if unused == 1 { file_len } else { last_len };
             continue;
@@ -271,17 +272,16 @@ fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName]) ->
 }
 
 /// Whether no batch was started in this segment.
-fn is_unused(file: &dyn File) -> io::Result<bool> {
-    let mut bytes = Vec::new();
-    read_all(file, SEGMENT_LEN_MIN, &mut bytes)?;
-    if SegmentHeader::recycled_seed(&bytes).is_none() {
+fn is_unused(file: &dyn File, bytes: &mut Vec<u8>) -> io::Result<bool> {
+    read_all(file, SEGMENT_LEN_MIN, bytes)?;
+    if SegmentHeader::recycled_seed(bytes).is_none() {
         return is_zero_from(file, SEGMENT_HEADER_LEN as u64);
     }
     // The beginning usually shows that a segment is used. Only all of it can show that it is not.
-    if batch::written_len(&bytes) == SEGMENT_HEADER_LEN {
-        read_all(file, SEGMENT_LEN_MAX, &mut bytes)?;
+    if batch::written_len(bytes) == SEGMENT_HEADER_LEN {
+        read_all(file, SEGMENT_LEN_MAX, bytes)?;
     }
-    Ok(batch::written_len(&bytes) == SEGMENT_HEADER_LEN)
+    Ok(batch::written_len(bytes) == SEGMENT_HEADER_LEN)
 }
 
 /// The log has no valid batch. A finished `init` has synced one, and compaction keeps one, so this is damage.
