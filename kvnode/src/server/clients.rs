@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use wire::limits::READ_BUFFER_LEN;
 use wire::{RejectedReason, Reply, RequestError};
 
 use super::Server;
@@ -11,7 +10,7 @@ use super::connection::{CloseReason, Connection, ConnectionKey, ConnectionState,
 use super::greeting_slots::GreetingSlots;
 use super::limits::{
     CLIENT_IDLE_MAX, CLIENT_REQUEST_MAX, CLIENT_SMALL_REPLY_LEN, CLIENT_STALLED_MAX, CLIENT_STALLED_WHEN_FULL_MAX, GREETING_MAX,
-    TURN_CONNECTION_BYTES_MAX, TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX,
+    TURN_CONNECTION_BYTES_MAX, TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX, TURN_SMALL_INPUT_LEN,
 };
 use super::network::client_id;
 use super::stream::StreamEnd;
@@ -36,7 +35,7 @@ impl Server {
         }
         // In a full turn small requests are still read, so that they do not wait behind many large ones.
         let is_full = *request_bytes >= TURN_REQUEST_BYTES_MAX;
-        if *request_bytes >= TURN_SMALL_BYTES_MAX || (is_full && pending >= READ_BUFFER_LEN) {
+        if *request_bytes >= TURN_SMALL_BYTES_MAX || (is_full && pending >= TURN_SMALL_INPUT_LEN) {
             return Ok(ReadStatus::More);
         }
         if client.http.is_some() {

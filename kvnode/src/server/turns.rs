@@ -116,3 +116,33 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
     }
     assert!(server.network.count(ListenerKind::Client) == 1 && server.network.get(waiting).is_some());
 }
+
+#[test]
+fn full_turns_serve_a_short_pipeline_and_postpone_a_long_one() {
+    for (sent, expected) in [(3, 3), (32, 1)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut server = server(dir.path());
+        let mut events = Events::with_capacity(POLL_EVENTS_MAX);
+        let mut stream = TcpStream::connect(server.listeners[0].address).unwrap();
+        let (mut hello, mut gets) = (Vec::new(), Vec::new());
+        wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
+        stream.write_all(&hello).unwrap();
+        while greeted(&server, ListenerKind::Client) == 0 {
+            server.turn(&mut events).unwrap();
+        }
+        (1..=sent).for_each(|id| wire::encode_request(id, &wire::Request::Get { key: &[b'k'; 100] }, &mut gets));
+        stream.write_all(&gets).unwrap();
+
+        // The node is not driven, so all requests that it has taken stay in flight.
+        let mut read_after = |request_bytes| {
+            server.take_events(&mut events, Duration::ZERO).unwrap();
+            server.request_bytes = request_bytes;
+            server.read_ready(ListenerKind::Client, Instant::now());
+            let Some((_, Connection { state: ConnectionState::Client(client), .. })) = server.network.iter().next() else { unreachable!() };
+            u64::from(client.in_flight)
+        };
+        while read_after(limits::TURN_REQUEST_BYTES_MAX) == 0 {}
+        assert_eq!((0..sent).map(|_| read_after(limits::TURN_REQUEST_BYTES_MAX)).last(), Some(expected));
+        assert_eq!(read_after(0), sent);
+    }
+}
