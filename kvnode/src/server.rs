@@ -337,18 +337,27 @@ impl Server {
         let time = if kind == ListenerKind::Peer { Duration::MAX } else { self.network.slice };
         // A connection with more to read is queued again, for the next turn.
         let mut count = self.network.queues(kind).ready.len();
+        // Those that find this turn full are first in the next. Otherwise one client could fill every turn.
+        let mut postponed = Vec::new();
         work_for(time, || {
             let Some(key) = self.network.next_ready(kind) else { return false };
+            let was_full = self.is_turn_full();
             let status = self.serve(key, now);
             self.network.done_reading(key);
             match status {
                 Ok(ReadStatus::Drained) => {}
+                Ok(ReadStatus::More) if was_full => postponed.push(key),
                 Ok(ReadStatus::More) => self.network.queue(key),
                 Err(reason) => self.close(key, reason, now),
             }
             count = count.saturating_sub(1);
             count > 0
         });
+        self.network.queue_first(kind, &postponed);
+    }
+
+    fn is_turn_full(&self) -> bool {
+        self.request_bytes >= limits::TURN_REQUEST_BYTES_MAX
     }
 
     /// Reads one connection and passes its messages to the node.

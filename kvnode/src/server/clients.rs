@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
+use wire::limits::READ_BUFFER_LEN;
 use wire::{RejectedReason, Reply, RequestError};
 
 use super::Server;
@@ -10,7 +11,7 @@ use super::connection::{CloseReason, Connection, ConnectionKey, ConnectionState,
 use super::greeting_slots::GreetingSlots;
 use super::limits::{
     CLIENT_IDLE_MAX, CLIENT_REQUEST_MAX, CLIENT_SMALL_REPLY_LEN, CLIENT_STALLED_MAX, CLIENT_STALLED_WHEN_FULL_MAX, GREETING_MAX,
-    TURN_CONNECTION_BYTES_MAX, TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX, TURN_SMALL_INPUT_LEN,
+    LONG_PIPELINE_BYTES_MIN, TURN_CONNECTION_BYTES_MAX, TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX,
 };
 use super::network::client_id;
 use super::stream::StreamEnd;
@@ -21,6 +22,7 @@ impl Server {
         if self.network.clients_input > self.network.clients_input_max {
             self.close_incomplete_requests(now);
         }
+        let is_full = self.is_turn_full();
         let Server { node, network, clock, request_bytes, .. } = self;
         let Some(connection) = network.get_mut(key) else { return Ok(ReadStatus::Drained) };
         let (unsent, pending) = (connection.stream.output.len(), connection.stream.input.pending_len());
@@ -34,8 +36,9 @@ impl Server {
             return Ok(ReadStatus::Drained);
         }
         // In a full turn small requests are still read, so that they do not wait behind many large ones.
-        let is_full = *request_bytes >= TURN_REQUEST_BYTES_MAX;
-        if *request_bytes >= TURN_SMALL_BYTES_MAX || (is_full && pending >= TURN_SMALL_INPUT_LEN) {
+        let is_one_request = client.unfinished_since.is_some() || client.http.is_some();
+        let is_large = pending >= if is_one_request { READ_BUFFER_LEN } else { LONG_PIPELINE_BYTES_MIN };
+        if *request_bytes >= TURN_SMALL_BYTES_MAX || (is_full && is_large) {
             return Ok(ReadStatus::More);
         }
         if client.http.is_some() {

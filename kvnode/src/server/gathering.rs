@@ -11,7 +11,7 @@ use nix::poll::{PollFd, PollFlags, ppoll};
 
 use super::Server;
 use super::connection::ListenerKind;
-use super::limits::{GATHER_MAX, TURN_REQUEST_BYTES_MAX};
+use super::limits::GATHER_MAX;
 use crate::exit::Failure;
 
 impl Server {
@@ -22,7 +22,7 @@ impl Server {
         }
         let until = Instant::now() + Duration::from_micros(self.node.store().last_sync_us() / 2).min(GATHER_MAX);
         while self.node.replica.is_batch_short()
-            && self.request_bytes < TURN_REQUEST_BYTES_MAX
+            && !self.is_turn_full()
             && self.network.queues(ListenerKind::Client).is_empty()
             && let Some(left) = until.checked_duration_since(Instant::now())
         {

@@ -12,9 +12,9 @@ pub(crate) const TURN_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// that a get does not wait behind many large puts.
 pub(crate) const TURN_SMALL_BYTES_MAX: usize = 4 << 20;
 
-/// A client with this many bytes left from an earlier read waits for a turn that is not full. A full turn takes only one request per client, so each
+/// A pipeline with this many bytes left from an earlier read waits for a turn that is not full. Otherwise it would get one request per turn, and each
 /// reply would cost a system call.
-pub(crate) const TURN_SMALL_INPUT_LEN: usize = 1 << 10;
+pub(crate) const LONG_PIPELINE_BYTES_MIN: usize = 1 << 10;
 
 /// Longest wait for more writes before a sync. One slow sync must not delay the next batch, too.
 pub(crate) const GATHER_MAX: Duration = Duration::from_millis(1);

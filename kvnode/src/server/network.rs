@@ -213,6 +213,13 @@ impl Network {
         }
     }
 
+    /// Queues connections of one kind before all others, in this order.
+    pub(crate) fn queue_first(&mut self, kind: ListenerKind, keys: &[ConnectionKey]) {
+        let others = self.queues(kind).ready.len();
+        keys.iter().for_each(|&key| self.queue(key));
+        self.queues(kind).ready.rotate_left(others);
+    }
+
     /// The next connection to read. It borrows the shared buffer until `done_reading`.
     pub(crate) fn next_ready(&mut self, kind: ListenerKind) -> Option<ConnectionKey> {
         while let Some(key) = self.queues(kind).ready.pop_front() {

@@ -117,32 +117,89 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
     assert!(server.network.count(ListenerKind::Client) == 1 && server.network.get(waiting).is_some());
 }
 
+const FULL: usize = limits::TURN_REQUEST_BYTES_MAX;
+
+/// Reads the clients in a turn that has taken `request_bytes` already. The node is not driven, so it answers nothing.
+fn read_clients(server: &mut Server, request_bytes: usize) {
+    server.take_events(&mut Events::with_capacity(POLL_EVENTS_MAX), Duration::ZERO).unwrap();
+    server.accept(Instant::now());
+    server.request_bytes = request_bytes;
+    server.network.slice = Duration::MAX;
+    server.read_ready(ListenerKind::Client, Instant::now());
+}
+
+fn full_turns_until(server: &mut Server, is_done: impl Fn(&Server) -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_done(server) {
+        assert!(Instant::now() < deadline, "full turns do not read the client");
+        read_clients(server, FULL);
+    }
+}
+
+/// Number of requests that were taken from each client.
+fn in_flight(server: &Server) -> Vec<u64> {
+    let of = |connection: &Connection| match &connection.state {
+        ConnectionState::Client(client) => Some(u64::from(client.in_flight)),
+        _ => None,
+    };
+    server.network.iter().filter_map(|(_, connection)| of(connection)).collect()
+}
+
+fn greeted_client(server: &mut Server) -> TcpStream {
+    let before = greeted(server, ListenerKind::Client);
+    let mut stream = TcpStream::connect(server.listeners[0].address).unwrap();
+    stream.set_nodelay(true).unwrap();
+    let mut hello = Vec::new();
+    wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
+    stream.write_all(&hello).unwrap();
+    full_turns_until(server, |server| greeted(server, ListenerKind::Client) > before);
+    stream
+}
+
+/// Connects a client that sends `count` gets at once. The server has taken the first.
+fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
+    let (mut stream, mut gets) = (greeted_client(server), Vec::new());
+    (1..=count).for_each(|id| wire::encode_request(id, &wire::Request::Get { key: &[b'k'; 100] }, &mut gets));
+    stream.write_all(&gets).unwrap();
+    full_turns_until(server, |server| !in_flight(server).contains(&0));
+    stream
+}
+
 #[test]
 fn full_turns_serve_a_short_pipeline_and_postpone_a_long_one() {
     for (sent, expected) in [(3, 3), (32, 1)] {
         let dir = tempfile::tempdir().unwrap();
         let mut server = server(dir.path());
-        let mut events = Events::with_capacity(POLL_EVENTS_MAX);
-        let mut stream = TcpStream::connect(server.listeners[0].address).unwrap();
-        let (mut hello, mut gets) = (Vec::new(), Vec::new());
-        wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
-        stream.write_all(&hello).unwrap();
-        while greeted(&server, ListenerKind::Client) == 0 {
-            server.turn(&mut events).unwrap();
+        let _client = pipelining_client(&mut server, sent);
+        for _ in 0..sent {
+            read_clients(&mut server, FULL);
         }
-        (1..=sent).for_each(|id| wire::encode_request(id, &wire::Request::Get { key: &[b'k'; 100] }, &mut gets));
-        stream.write_all(&gets).unwrap();
-
-        // The node is not driven, so all requests that it has taken stay in flight.
-        let mut read_after = |request_bytes| {
-            server.take_events(&mut events, Duration::ZERO).unwrap();
-            server.request_bytes = request_bytes;
-            server.read_ready(ListenerKind::Client, Instant::now());
-            let Some((_, Connection { state: ConnectionState::Client(client), .. })) = server.network.iter().next() else { unreachable!() };
-            u64::from(client.in_flight)
-        };
-        while read_after(limits::TURN_REQUEST_BYTES_MAX) == 0 {}
-        assert_eq!((0..sent).map(|_| read_after(limits::TURN_REQUEST_BYTES_MAX)).last(), Some(expected));
-        assert_eq!(read_after(0), sent);
+        assert_eq!(in_flight(&server), [expected]);
+        read_clients(&mut server, 0);
+        assert_eq!(in_flight(&server), [sent]);
     }
+}
+
+#[test]
+fn full_turns_serve_a_small_request_that_comes_in_pieces() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let (mut stream, mut get) = (greeted_client(&mut server), Vec::new());
+    wire::encode_request(1, &wire::Request::Get { key: &[b'k'; limits::LONG_PIPELINE_BYTES_MIN] }, &mut get);
+    let (first, last) = get.split_at(get.len() - 1);
+    stream.write_all(first).unwrap();
+    full_turns_until(&mut server, |server| server.network.iter().any(|(_, client)| client.stream.input.pending_len() == first.len()));
+    stream.write_all(last).unwrap();
+    full_turns_until(&mut server, |server| in_flight(server) == [1]);
+}
+
+#[test]
+fn clients_that_could_each_fill_every_turn_alternate() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let _clients = [(); 3].map(|()| pipelining_client(&mut server, 32));
+    for _ in 0..12 {
+        read_clients(&mut server, FULL - 1); // room for one request
+    }
+    assert_eq!(in_flight(&server), [5, 5, 5]);
 }
