@@ -165,6 +165,8 @@ fn sigkill_ends_the_nodes_too_and_the_next_demo_removes_the_directory() {
     assert_eq!(demo.wait().0.signal(), Some(Signal::SIGKILL as i32));
     wait_until("no node is left", || place.nodes().is_empty());
     assert_eq!(place.files().len(), 1, "nobody was left to remove it");
+    // A child that the demo has just forked shares the lock until it calls exec or dies.
+    wait_until("the directory is unlocked", || std::fs::File::open(&place.files()[0]).unwrap().try_lock().is_ok());
 
     assert!(place.run().status.success());
     place.assert_nothing_left();
