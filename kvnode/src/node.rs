@@ -326,6 +326,11 @@ impl Node {
         &self.state
     }
 
+    /// The number of open scans, of all clients together.
+    pub fn open_scans(&self) -> usize {
+        self.requests.scans.count()
+    }
+
     pub fn store(&self) -> &Store {
         &self.replica.store
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
 use clerk::{Ask, ClerkError, Range};
+use kvnode::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
 
 use crate::contents::shorten;
@@ -81,7 +82,10 @@ impl World {
         if !self.until(self.now_us + LAST_CALLS_US, World::last_write_is_done) {
             broken(FailureKind::Liveness, "a cluster without faults serves", self.liveness_report());
         }
-        if !self.until(self.now_us + LAST_CALLS_US, |world| world.clerks.followers_are_current()) {
+        // Resent requests open scans that nobody reads. They can keep a follower from opening its own until they time out.
+        let may_refuse_scans = self.hosts.iter().filter_map(|host| host.process.as_ref()).any(|node| node.open_scans() >= CLIENT_SCANS_MAX);
+        let wait_us = LAST_CALLS_US + if may_refuse_scans { SCAN_IDLE_US_MAX } else { 0 };
+        if !self.until(self.now_us + wait_us, |world| world.clerks.followers_are_current()) {
             broken(FailureKind::Liveness, "followers learn of every change", self.liveness_report());
         }
         self.scan_at(nodes);

@@ -37,6 +37,10 @@ impl Scans {
         Scans { open: BTreeMap::new(), page_bytes_max, coverage: CoverageMarks::default() }
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.open.len()
+    }
+
     /// Whether this client may open another scan.
     pub(crate) fn may_open(&self, client: ClientId) -> bool {
         self.open.len() < SCANS_MAX && self.open.values().filter(|scan| scan.client == client).count() < CLIENT_SCANS_MAX
