@@ -14,9 +14,12 @@ use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 use crate::process::{free_addresses, wait_for, wait_in_steps};
+use crate::slow_turns;
 
 pub(crate) struct Kvraft {
     pub(crate) nodes: Vec<Node>,
+    /// Of each node.
+    http_addrs: Vec<String>,
     session_ids: RefCell<fastrand::Rng>,
     _dir: TempDir,
 }
@@ -26,16 +29,19 @@ impl Kvraft {
         let (kvnode, dir) = (programs.join("kvnode"), TempDir::with_prefix("bench-kvraft-")?);
         let node =
             |(pair, number): (&[String], u32)| Node::new(&kvnode, dir.path(), &format!("n{number}"), pair[0].clone(), pair[1].clone());
-        let mut nodes: Vec<Node> = free_addresses(2 * count)?.chunks(2).zip(1..).map(node).collect();
+        let mut addresses = free_addresses(3 * count)?;
+        let http_addrs = addresses.split_off(2 * count);
+        let mut nodes: Vec<Node> = addresses.chunks(2).zip(1..).map(node).collect();
         let members: Vec<String> = nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
-        for node in &mut nodes {
+        for (node, http_addr) in nodes.iter_mut().zip(&http_addrs) {
             let init = node.init_command(&members.join(",")).output();
             let init = init.with_context(|| format!("cannot run {}", kvnode.display()))?;
             ensure!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
             configure(node);
+            node.run_args.extend(["--listen-http".to_owned(), http_addr.clone()]);
             node.start(node.run_command(), nodes::spawn)?;
         }
-        Ok(Kvraft { nodes, session_ids: RefCell::new(fastrand::Rng::with_seed(1)), _dir: dir })
+        Ok(Kvraft { nodes, http_addrs, session_ids: RefCell::new(fastrand::Rng::with_seed(1)), _dir: dir })
     }
 
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
@@ -50,7 +56,20 @@ impl Kvraft {
         if figures.errors > 0 {
             self.nodes.iter().for_each(|node| eprintln!("the log of {}:{}", node.name, node.log_end(5)));
         }
+        // Under callgrind the metrics would add to the count of instructions.
+        if slow_turns::has_stall(&figures) && self.nodes[0].wrapper.is_empty() {
+            self.show_slowest_turns(figures.latency_us.max(), &leader);
+        }
         Ok(figures)
+    }
+
+    fn show_slowest_turns(&self, call_us: u64, leader: &NodeStatus) {
+        eprintln!("a call took {} ms. The slowest turns of the last two minutes:", call_us / 1000);
+        for (node, http_addr) in self.nodes.iter().zip(&self.http_addrs) {
+            let role = if node.client_addr == leader.client_addr { "leader" } else { "follower" };
+            let steps = slow_turns::slowest(http_addr).unwrap_or_else(|error| format!("unknown: {error:#}"));
+            eprintln!("  {} {role}: {steps}", node.name);
+        }
     }
 
     /// Waits for a leader that serves. Fails if any node is down, because the others would be faster without it.

@@ -17,6 +17,7 @@ mod probe; // the speed of disk and loopback
 mod process; // a server of another store
 mod redis; // its processes and its protocol
 mod report; // what is printed, and written to docs/PERFORMANCE.md
+mod slow_turns; // what slow calls have waited for
 
 use anyhow::{Result, bail};
 use clap::Parser;
