@@ -194,6 +194,20 @@ fn full_turns_serve_a_small_request_that_comes_in_pieces() {
 }
 
 #[test]
+fn full_turns_serve_a_small_http_request_behind_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let mut stream = TcpStream::connect(server.listeners[HTTP_LISTENER.0].address).unwrap();
+    let request = format!("GET /livez HTTP/1.1\r\nHost: n1\r\nPadding: {}\r\n\r\n", "p".repeat(limits::LONG_PIPELINE_BYTES_MIN));
+    stream.write_all(request.repeat(2).as_bytes()).unwrap();
+    let pending_len = |server: &Server| server.network.iter().map(|(_, client)| client.stream.input.pending_len()).sum::<usize>();
+    full_turns_until(&mut server, |server| pending_len(server) == request.len());
+    server.network.flush_all(); // the second request waits for the first response
+    read_clients(&mut server, FULL);
+    assert_eq!(pending_len(&server), 0);
+}
+
+#[test]
 fn clients_that_could_each_fill_every_turn_alternate() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
