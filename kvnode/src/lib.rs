@@ -9,6 +9,8 @@ mod counters; // for `status` and the metrics
 mod drive; // sending, saving, applying and replying, in order
 mod error; // errors that stop a node
 mod event; // events to log
+#[cfg(test)]
+mod fixture; // one node for tests
 pub mod limits; // bounds, with their reasons
 mod metrics; // for Prometheus
 mod new_cluster; // the data of one member, or of a backup, as the beginning of a new cluster

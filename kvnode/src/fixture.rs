@@ -1,0 +1,131 @@
+//! For tests: one node on a fake disk.
+
+use data::{FakeDisk, Identity, InitialMember, Options, Store};
+use raft::{AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, EntryMeta, Incarnation, Index, Message, NodeId, Term};
+use wire::{PeerFrame, PeerHello, Reply};
+
+use crate::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
+
+pub(crate) const INCARNATION: Incarnation = Incarnation(11);
+
+/// n1 of three members. The others have greeted it; the test sends frames in their names.
+pub(crate) struct Member {
+    pub(crate) node: Node,
+    pub(crate) disk: FakeDisk,
+    pub(crate) now_us: u64,
+}
+
+/// The frames of a node that are no Raft messages, encoded.
+struct Auxiliary(Vec<Vec<u8>>);
+
+impl Outbox for Auxiliary {
+    fn send(&mut self, _: NodeId, _: &Message, _: &[u8]) {}
+
+    fn send_auxiliary(&mut self, _: NodeId, frame: &PeerFrame<'_>) {
+        let mut bytes = Vec::new();
+        wire::encode_peer(frame, &mut bytes);
+        self.0.push(bytes);
+    }
+
+    fn flush(&mut self) {}
+
+    fn reply(&mut self, _: ClientId, _: u64, _: &Reply) {}
+}
+
+impl Member {
+    pub(crate) fn new() -> Member {
+        let member = |id| InitialMember { id: NodeId(id), name: format!("n{id}"), peer_addr: format!("n{id}:7217") };
+        let members: Vec<InitialMember> = (1..=3).map(member).collect();
+        let first_entry = crate::first_entry(&members);
+        let identity = Identity { cluster_id: ClusterId(7), node: NodeId(1), name: "n1".into(), disk_id: DiskId(1), members };
+        let mut disk = FakeDisk::new();
+        data::init(&mut disk, &identity, &first_entry).expect("an empty disk");
+        let (store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("a good disk");
+        let config = NodeConfig {
+            identity,
+            incarnation: INCARNATION,
+            seed: 1,
+            client_addr: "n1:7117".into(),
+            peer_addr: "n1:7217".into(),
+            http_addr: String::new(),
+            version: "test".into(),
+            level_max: wire::LEVEL_MAX,
+            election_ticks: 30,
+            heartbeat_ticks: 5,
+            tick_us: 10_000,
+            max_data_bytes: None,
+            max_log_bytes: MaxLogBytes::Above(100),
+            max_log_entries: None,
+            first_admin: None,
+            bounds: Bounds::default(),
+        };
+        let mut member = Member { node: Node::new(config, recovered, store, 0).expect("a good log"), disk, now_us: 0 };
+        member.drive();
+        for id in [2, 3] {
+            let hello = PeerHello { node: NodeId(id), disk_id: DiskId(id.into()), ..member.node.hello(None) };
+            member.node.greeted(&hello).expect("a member");
+        }
+        member
+    }
+
+    /// The leader of a formed cluster.
+    pub(crate) fn leader() -> Member {
+        let mut member = Member::elected();
+        let (term, match_index) = (member.node.raft().term(), member.node.raft().log().last_index());
+        member.both_send(&Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } });
+        assert!(member.node.raft().is_leader() && member.node.status().formed);
+        member
+    }
+
+    /// A leader that has committed nothing yet.
+    pub(crate) fn elected() -> Member {
+        let mut member = Member::new();
+        while member.node.raft().role() == raft::RoleName::Follower {
+            member.tick(1);
+            member.drive();
+        }
+        let term = member.node.raft().term().next();
+        member.both_send(&Message::PreVoteReply { term, vote_granted: true });
+        member.both_send(&Message::RequestVoteReply { term, vote_granted: true });
+        member
+    }
+
+    pub(crate) fn both_send(&mut self, message: &Message) {
+        for peer in [2, 3] {
+            self.node.peer_message(NodeId(peer), message.clone(), &[]).expect("no entries");
+        }
+        self.drive();
+    }
+
+    pub(crate) fn tick(&mut self, ticks: u32) {
+        self.now_us += 10_000;
+        self.node.tick(ticks, self.now_us);
+    }
+
+    /// Drives the node until it has no work left.
+    pub(crate) fn drive(&mut self) -> Vec<Vec<u8>> {
+        let mut sent = Auxiliary(Vec::new());
+        loop {
+            self.node.drive(&mut sent).expect("nothing stops it");
+            if !self.node.has_work() {
+                break;
+            }
+        }
+        self.node.maintain().expect("nothing stops it");
+        sent.0
+    }
+}
+
+/// The encoded entry, as it travels in an append.
+pub(crate) fn entry(term: u64, time_ms: u64, kind: EntryKind, payload: &[u8]) -> Vec<u8> {
+    let payload_len = u32::try_from(payload.len()).expect("a short payload");
+    [&EntryHeader { term: Term(term), time_ms, payload_len, kind }.encode()[..], payload].concat()
+}
+
+/// An append whose entries follow `prev`.
+pub(crate) fn append(leader_term: Term, prev: EntryId, leader_commit: u64, entries: &[Vec<u8>]) -> (Message, Vec<u8>) {
+    let meta = |(index, entry): (u64, &Vec<u8>)| EntryHeader::decode(entry).expect("a good entry").meta(Index(index));
+    let metas: Vec<EntryMeta> = (prev.index.0 + 1..).zip(entries).map(meta).collect();
+    let (prev_log_index, prev_log_term, leader_commit) = (prev.index, prev.term, Index(leader_commit));
+    (Message::Append { term: leader_term, prev_log_index, prev_log_term, leader_commit, entries: metas }, entries.concat())
+}
