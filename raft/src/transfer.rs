@@ -52,6 +52,9 @@ impl Raft {
     pub(crate) fn timeout_now(&self) -> Option<(NodeId, Message)> {
         let Role::Leader(Leader { transfer: Some(transfer), progress, .. }) = &self.role else { return None };
         let last = self.log.last_index();
+        if self.log.stable_index() < last {
+            return None; // it can answer its waiting clients only after its own save
+        }
         let has_all = self.commit_index == last && progress.get(&transfer.to).is_some_and(|progress| progress.match_index() == last);
         (has_all && !transfer.is_sent).then_some((transfer.to, Message::TimeoutNow { term: self.hard_state.term }))
     }
