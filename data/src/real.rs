@@ -1,4 +1,4 @@
-//! A real directory. It has the only clock of this crate, which measures the duration of syncs.
+//! A real directory. It measures the duration of syncs.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
@@ -7,6 +7,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -14,8 +16,9 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::statvfs::statvfs;
 
+use crate::background::Background;
 use crate::direct::DirectWriter;
-use crate::disk::{Disk, File, write_zeros};
+use crate::disk::{Disk, File, SyncStatus, write_zeros};
 use crate::identity::IDENTITY;
 use crate::lock::LOCK;
 use crate::segment_name::LOG_DIR;
@@ -30,8 +33,14 @@ const FILE_MODE: u32 = 0o600;
 pub struct RealDisk {
     dir: PathBuf,
     writable: bool,
-    /// Shared with the open files.
-    last_sync_us: Rc<Cell<u64>>,
+    syncs: Rc<Syncs>,
+}
+
+/// Shared by a directory and its open files.
+#[derive(Debug, Default)]
+struct Syncs {
+    background: RefCell<Background>,
+    last_duration: Cell<Duration>,
 }
 
 impl RealDisk {
@@ -90,15 +99,16 @@ impl RealDisk {
         if !fs::metadata(dir)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
-        Ok(RealDisk { dir: dir.to_owned(), writable, last_sync_us: Rc::default() })
+        Ok(RealDisk { dir: dir.to_owned(), writable, syncs: Rc::default() })
     }
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile {
-            file: options.open(self.path(path))?,
-            direct: RefCell::default(),
+            file: Arc::new(options.open(self.path(path))?),
+            direct: Arc::default(),
+            is_queued: Cell::default(),
             write_time: Cell::default(),
-            last_sync_us: self.last_sync_us.clone(),
+            syncs: self.syncs.clone(),
         }))
     }
 
@@ -128,6 +138,19 @@ impl Disk for RealDisk {
         self.open_with(path, OpenOptions::new().read(true).write(self.writable))
     }
 
+    fn sync_finished(&mut self) -> io::Result<bool> {
+        let finished = self.syncs.background.borrow_mut().poll()?;
+        Ok(finished.map(|duration| self.syncs.last_duration.set(duration)).is_some())
+    }
+
+    fn wait_for_sync(&mut self) -> io::Result<()> {
+        self.syncs.background.borrow_mut().wait()
+    }
+
+    fn set_waker(&mut self, waker: Waker) {
+        self.syncs.background.borrow_mut().waker = Some(waker);
+    }
+
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path(from), self.path(to))
     }
@@ -146,18 +169,20 @@ impl Disk for RealDisk {
     }
 
     fn last_sync_us(&self) -> u64 {
-        self.last_sync_us.get()
+        u64::try_from(self.syncs.last_duration.get().as_micros()).unwrap_or(u64::MAX)
     }
 }
 
 #[derive(Debug)]
 struct RealFile {
-    file: fs::File,
+    file: Arc<fs::File>,
     /// It has a copy of the last blocks, so any other change of the file drops it.
-    direct: RefCell<Option<DirectWriter>>,
+    direct: Arc<Mutex<Option<DirectWriter>>>,
+    /// `direct` has blocks that the next `start_sync` writes.
+    is_queued: Cell<bool>,
     /// A direct write waits for the disk, so its time counts as part of the next sync.
     write_time: Cell<Duration>,
-    last_sync_us: Rc<Cell<u64>>,
+    syncs: Rc<Syncs>,
 }
 
 impl File for RealFile {
@@ -179,15 +204,23 @@ impl File for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.direct.take();
+        lock(&self.direct).take();
         self.file.write_all_at(bytes, offset)
     }
 
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let start = Instant::now();
-        self.direct.borrow_mut().get_or_insert_with(|| DirectWriter::new(&self.file)).write(&self.file, offset, parts)?;
+        lock(&self.direct).get_or_insert_with(|| DirectWriter::new(&self.file)).write(&self.file, offset, parts)?;
         self.write_time.update(|time| time + start.elapsed());
         Ok(())
+    }
+
+    fn queue_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        if !self.syncs.background.borrow_mut().try_spawn() {
+            return self.write_tail(offset, parts);
+        }
+        self.is_queued.set(true);
+        lock(&self.direct).get_or_insert_with(|| DirectWriter::new(&self.file)).prepare(&self.file, offset, parts)
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
@@ -198,7 +231,7 @@ impl File for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.direct.take();
+        lock(&self.direct).take();
         self.file.set_len(len)
     }
 
@@ -212,9 +245,25 @@ impl File for RealFile {
     fn sync(&self) -> io::Result<()> {
         let start = Instant::now();
         let result = self.file.sync_data(); // fdatasync also syncs a changed length
-        self.last_sync_us.set(u64::try_from((self.write_time.take() + start.elapsed()).as_micros()).unwrap_or(u64::MAX));
+        self.syncs.last_duration.set(self.write_time.take() + start.elapsed());
         result
     }
+
+    fn start_sync(&self) -> io::Result<SyncStatus> {
+        if !self.is_queued.take() {
+            return self.sync().map(|()| SyncStatus::Done);
+        }
+        let (file, direct) = (self.file.clone(), self.direct.clone());
+        self.syncs.background.borrow_mut().start(move || {
+            lock(&direct).as_mut().expect("blocks are queued").write_prepared(&file)?;
+            file.sync_data()
+        })?;
+        Ok(SyncStatus::Pending)
+    }
+}
+
+fn lock<T>(direct: &Mutex<T>) -> MutexGuard<'_, T> {
+    direct.try_lock().expect("a file is not written during its sync")
 }
 
 #[cfg(test)]

@@ -1,13 +1,16 @@
 //! Carries out what raft has ready: sends to peers, saves to disk, applies, replies to clients, in the one safe order. All effects of a node are
 //! here; the server and the simulator run the same code.
 
-use data::SaveStatus;
+#[cfg(test)]
+mod tests;
+
+use data::{SaveMode, SaveStatus};
 use raft::{Index, Message, ReadId};
 use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
-use crate::limits::{PREFETCHED_ENTRIES_MAX, TELL_COMMIT_AFTER_US};
+use crate::limits::{BACKGROUND_BATCH_LEN_MIN, PREFETCHED_ENTRIES_MAX, TELL_COMMIT_AFTER_US};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
@@ -32,9 +35,7 @@ impl Node {
 
     /// One pass. Call it until `has_work` returns false, then call `maintain`.
     pub fn drive(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
-        if let Some(token) = self.replica.store.poll_saved()? {
-            self.saved(token);
-        }
+        self.poll_save(outbox)?;
         self.release_parked();
         self.start_reads();
         let ready = self.replica.raft.take_ready();
@@ -53,25 +54,20 @@ impl Node {
         if let Some(save) = &ready.save {
             outbox.flush();
             self.replica.saving(save.entries.len() as u64);
+            self.replica.last_save_mode = self.save_mode();
             self.counters.batches.add(save.entries.len() as u64);
-            if self.replica.store.save(save)? == SaveStatus::Synced {
+            if self.replica.store.save_with(save, self.replica.last_save_mode)? == SaveStatus::Synced {
                 synced_us = self.replica.store.last_sync_us();
+                self.counters.blocking_syncs_us += synced_us;
                 self.saved(save.token);
             }
         }
         // 3. Votes and acknowledgements are promises: they are sent once they are on disk. Raft keeps back those that need a later save.
-        let released = self.replica.raft.take_released();
-        for (to, message) in &released.promises {
-            outbox.send(*to, message, &[]);
-        }
+        self.release(outbox);
         if ready.save.is_some() {
             outbox.flush(); // the leader need not wait while this node applies entries
         }
         // 4. Committed and saved entries are applied in log order; then clients get their replies.
-        self.confirm_reads(released.reads, released.reads_failed);
-        if let Some((_, last)) = released.committed {
-            self.apply_until = last;
-        }
         let first = self.state.last_applied().index.next();
         while self.state.last_applied().index < self.apply_until {
             let index = self.state.last_applied().index.next();
@@ -125,7 +121,20 @@ impl Node {
         Ok(())
     }
 
-    /// Prepares and frees files of the log. Call it once per turn, after the last `drive`.
+    /// Handles a pending save that has finished.
+    pub(crate) fn poll_save(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        let Some(token) = self.replica.store.poll_saved()? else { return Ok(()) };
+        self.saved(token);
+        if self.replica.last_save_mode == SaveMode::Blocking {
+            return Ok(());
+        }
+        // Background saves follow each other at once. Promises must not wait for the next, and files cannot be maintained while it runs.
+        self.release(outbox);
+        outbox.flush();
+        self.maintain()
+    }
+
+    /// Prepares and frees files of the log, unless a save is pending. Call it at the end of each turn.
     pub fn maintain(&mut self) -> Result<(), NodeError> {
         Ok(self.replica.maintain(&self.state)?)
     }
@@ -138,11 +147,20 @@ impl Node {
         Ok(())
     }
 
+    /// A save runs in the background if there is work for that time: entries that are ready to be applied, or a large batch that soon will be.
+    fn save_mode(&self) -> SaveMode {
+        if self.replica.store.trim_is_late() {
+            return SaveMode::Blocking; // then every turn can free a file
+        }
+        let is_large = self.replica.store.last_batch_len() >= BACKGROUND_BATCH_LEN_MIN;
+        let due_index = if is_large { self.replica.raft.log().stable_index() } else { self.apply_until };
+        if self.state.last_applied().index < due_index { SaveMode::Background } else { SaveMode::Blocking }
+    }
+
     fn saved(&mut self, token: raft::SaveToken) {
         let sync_us = self.replica.store.last_sync_us();
         self.counters.synced(sync_us, self.replica.clock.now_us);
-        self.replica.slice_for_save(&self.state);
-        self.replica.raft.saved(token);
+        self.replica.saved(token, &self.state);
         self.role_may_have_changed();
         // The messages that came during the sync are not handled yet. If there are other voters, they may have elected a leader.
         if sync_us > self.replica.config.election_us() && self.replica.raft.is_leader() && !self.replica.is_sole_voter() {
@@ -150,6 +168,18 @@ impl Node {
             self.replica.coverage.mark("a leader steps down after a slow sync");
             self.replica.raft.step_down();
             self.role_may_have_changed();
+        }
+    }
+
+    /// Sends the promises that finished saves allow, and notes which entries and reads are ready.
+    fn release(&mut self, outbox: &mut impl Outbox) {
+        let released = self.replica.raft.take_released();
+        for (to, message) in &released.promises {
+            outbox.send(*to, message, &[]);
+        }
+        self.confirm_reads(released.reads, released.reads_failed);
+        if let Some((_, last)) = released.committed {
+            self.apply_until = last;
         }
     }
 

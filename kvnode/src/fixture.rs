@@ -40,7 +40,8 @@ impl Member {
         let identity = Identity { cluster_id: ClusterId(7), node: NodeId(1), name: "n1".into(), disk_id: DiskId(1), members };
         let mut disk = FakeDisk::new();
         data::init(&mut disk, &identity, &first_entry).expect("an empty disk");
-        let (store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("a good disk");
+        let (store, recovered) =
+            Store::open(disk.clone(), &identity, Options { max_log_bytes: Some(100), ..Options::default() }).expect("a good disk");
         let config = NodeConfig {
             identity,
             incarnation: INCARNATION,

@@ -212,3 +212,6 @@ pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
 
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;
+
+/// A batch of at least this length is applied while another thread runs the next save. For a shorter one, the thread costs more than it gains.
+pub(crate) const BACKGROUND_BATCH_LEN_MIN: u64 = 16 << 10;

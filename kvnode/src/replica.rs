@@ -12,8 +12,8 @@ pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 mod send_snapshot; // sending a snapshot to a peer
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
 
-use data::{Recovered, Recycling, Store, StoreError};
-use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft};
+use data::{Recovered, Recycling, SaveMode, Store, StoreError};
+use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft, SaveToken};
 
 use crate::limits;
 use wire::command::{Announce, Command, Member};
@@ -52,7 +52,7 @@ pub(crate) struct Replica {
     stepped_down_us: Option<u64>,
     /// As in the last event.
     disk_full: bool,
-    /// Ticks since the last save. `None` until the first tick after it.
+    /// Ticks since the last save began or ended. `None` until the first tick after that.
     idle_ticks: Option<u32>,
     /// Entries in the last save.
     last_batch_count: u64,
@@ -64,6 +64,7 @@ pub(crate) struct Replica {
     pub(crate) tell_commit_at_us: Option<u64>,
     /// At least one tick has passed since the last `maintain`.
     ticked: bool,
+    pub(crate) last_save_mode: SaveMode,
     pub(crate) events: Vec<Event>,
     pub(crate) coverage: CoverageMarks,
 }
@@ -116,6 +117,7 @@ impl Replica {
             committed: Index(0),
             tell_commit_at_us: None,
             ticked: false,
+            last_save_mode: SaveMode::Blocking,
             events: Vec::new(),
             coverage: CoverageMarks::default(),
         }
@@ -276,7 +278,8 @@ impl Replica {
         if self.is_trim_due() {
             self.store.trim_slice()?;
         }
-        self.ticked = false;
+        // Keep the tick for `Node::poll_save`: trimming must wait for the save.
+        self.ticked &= self.store.is_syncing() && self.last_save_mode == SaveMode::Background;
         Ok(())
     }
 
@@ -290,6 +293,19 @@ impl Replica {
         self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
     }
 
+    /// Whether the loop must block until the pending save has finished.
+    pub(crate) fn must_wait_for_save(&self, batch_len_max: usize) -> bool {
+        let is_late = self.idle_ticks > Some(0); // a node whose disk hangs must stop its heartbeats and watchdog pings
+        let is_next_full = self.raft.log().unsaved_bytes() >= batch_len_max;
+        self.store.is_syncing() && (is_late || is_next_full)
+    }
+
+    pub(crate) fn saved(&mut self, token: SaveToken, state: &State) {
+        self.idle_ticks = None;
+        self.slice_for_save(state);
+        self.raft.saved(token);
+    }
+
     pub(crate) fn saving(&mut self, entry_count: u64) {
         self.idle_ticks = None;
         self.last_batch_count = entry_count;
@@ -298,7 +314,9 @@ impl Replica {
     /// Whether this leader has entries to save, but fewer than last time.
     pub(crate) fn is_batch_short(&self) -> bool {
         let log = self.raft.log();
-        self.raft.is_leader() && (1..self.last_batch_count).contains(&(log.last_index().next().0 - log.first_unsaved().0))
+        self.raft.is_leader()
+            && !self.raft.has_outstanding_save()
+            && (1..self.last_batch_count).contains(&(log.last_index().next().0 - log.first_unsaved().0))
     }
 
     // Peers.

@@ -1,5 +1,5 @@
-//! The event loop around the node: one thread, one poll. `crate::turn` has the order of a turn, `environment` its steps on sockets. There are no locks
-//! and no queues between threads; the loop blocks only in the poll and in the sync of the log. Name lookups run on a thread of their own.
+//! The event loop around the node: one thread, one poll. `crate::turn` has the order of a turn, `environment` its steps on sockets. The loop
+//! blocks only in the poll and for the disk. Name lookups and background saves run on other threads.
 
 mod accepting; // new connections, and the limit of their number
 mod certificates; // TLS
@@ -28,6 +28,7 @@ mod slow_turns; // where the slowest turns spent their time
 mod stream; // a socket with its buffers
 #[cfg(test)]
 mod turns; // tests of the loop
+mod waker; // other threads end the wait for events
 mod work_queues; // connections to read, to send on and to close
 
 use std::collections::BTreeMap;
@@ -41,7 +42,7 @@ use address::Address;
 use data::StoreError;
 use mio::event::Event as Readiness;
 use mio::unix::SourceFd;
-use mio::{Events, Interest, Poll, Registry, Token, Waker};
+use mio::{Events, Interest, Poll, Registry, Token};
 use nix::sys::signal::Signal;
 use raft::{ClusterId, NodeId};
 use wire::limits::WELCOME_BODY_LEN_MAX;
@@ -76,7 +77,7 @@ const CLIENT_LISTENER: Token = Token(0);
 const PEER_LISTENER: Token = Token(1);
 const HTTP_LISTENER: Token = Token(2);
 const SIGNALS: Token = Token(3);
-const RESOLVER: Token = Token(4);
+const WAKER: Token = Token(4);
 
 pub(crate) struct Parts {
     pub(crate) node: Node,
@@ -129,6 +130,8 @@ pub(crate) struct Server {
     /// Refusals already logged, and when. A refused peer keeps reconnecting.
     refusals: BTreeMap<String, Instant>,
     resolver: Resolver,
+    /// A save may have finished in the background since the last `drive`.
+    is_woken: bool,
     seeds: Seeds,
     signals: Signals,
     signalled: Option<Signal>,
@@ -188,7 +191,8 @@ impl Server {
         node.certificate_until_s = certificates.as_ref().map(Certificates::valid_until_s);
         let own = node.hello(None);
         network.http_addrs.insert(own.node, own.http_addr);
-        let waker = Waker::new(poll.registry(), RESOLVER).or_exit(Exit::Io, || "cannot create a waker")?;
+        let waker = waker::register(poll.registry(), WAKER).or_exit(Exit::Io, || "cannot create a waker")?;
+        node.replica.store.set_waker(waker.clone());
         let links = Links::new(LinkTimeouts { heartbeat: tick * heartbeat_ticks, election: tick * election_ticks }, seed);
         let mut server = Server {
             poll,
@@ -206,6 +210,7 @@ impl Server {
             greeting_slots: Default::default(),
             refusals: BTreeMap::new(),
             resolver: Resolver::new(waker),
+            is_woken: false,
             seeds: Seeds::new(seeds),
             signals,
             signalled: None,
@@ -294,7 +299,8 @@ impl Server {
         match event.token() {
             listener @ (CLIENT_LISTENER | PEER_LISTENER | HTTP_LISTENER) => self.listeners[listener.0].pending = true,
             SIGNALS => self.take_signals(),
-            RESOLVER => {
+            WAKER => {
+                self.is_woken = true;
                 while let Some(resolved) = self.resolver.take() {
                     self.links.resolved(&resolved.address, resolved.outcome);
                 }

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::Server;
 use super::connection::ListenerKind;
-use super::limits::GAP_PASSES_MAX;
+use super::limits::{GAP_PASSES_MAX, TURN_REQUEST_BYTES_MAX};
 use super::slow_turns::{Step, Turn};
 use crate::exit::Failure;
 use crate::turn::{Environment, finish_work, turn};
@@ -22,13 +22,29 @@ impl Server {
         let mut times = sockets.times;
         self.log.flush();
         times.end_step(Step::Files);
+        if self.node.replica.must_wait_for_save(TURN_REQUEST_BYTES_MAX) {
+            self.wait_for_save()?;
+            times.end_step(Step::Sync);
+        }
         self.slow_turns.add(times);
         Ok(self.signalled)
     }
 
-    /// Drives the node until it has no work left, without reading a socket.
+    /// Drives the node until it has no work left and no save is running, without reading a socket.
     pub(super) fn finish_work(&mut self) -> Result<(), NodeError> {
-        finish_work(&mut Sockets::new(self, &mut Events::with_capacity(0)))
+        loop {
+            finish_work(&mut Sockets::new(self, &mut Events::with_capacity(0)))?;
+            if !self.node.store().is_syncing() {
+                return Ok(());
+            }
+            self.wait_for_save()?;
+        }
+    }
+
+    /// The writer still wakes the next poll.
+    fn wait_for_save(&mut self) -> Result<(), NodeError> {
+        self.is_woken = true;
+        Ok(self.node.replica.store.wait_for_background()?)
     }
 }
 
@@ -93,11 +109,20 @@ impl Environment for Sockets<'_> {
         Ok(())
     }
 
+    fn has_work(&mut self) -> bool {
+        self.server.is_woken || self.server.node.has_work()
+    }
+
     fn drive(&mut self) -> Result<(), NodeError> {
+        self.server.is_woken = false;
         let Server { node, network, .. } = self.server;
-        let synced_us = node.counters.syncs.sum();
+        if node.store().is_syncing() {
+            node.poll_save(network)?; // `drive` does this too, but there its time would count as applying
+            self.times.end_step(Step::Files);
+        }
+        let synced_us = node.counters.blocking_syncs_us;
         node.drive(network)?;
-        self.times.add(Step::Sync, Duration::from_micros(node.counters.syncs.sum() - synced_us));
+        self.times.add(Step::Sync, Duration::from_micros(node.counters.blocking_syncs_us - synced_us));
         self.times.end_step(Step::Apply);
         Ok(())
     }

@@ -2,11 +2,10 @@
 //! literal addresses never starts one.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::task::Waker;
 
 use address::Address;
-use mio::Waker;
 
 pub(crate) struct Resolved {
     pub(crate) address: Address,
@@ -15,7 +14,7 @@ pub(crate) struct Resolved {
 }
 
 pub(crate) struct Resolver {
-    waker: Arc<Waker>,
+    waker: Waker,
     sender: Sender<Resolved>,
     receiver: Receiver<Resolved>,
     busy: bool,
@@ -25,7 +24,7 @@ impl Resolver {
     /// `waker` wakes the poll when a lookup has finished.
     pub(crate) fn new(waker: Waker) -> Resolver {
         let (sender, receiver) = channel();
-        Resolver { waker: Arc::new(waker), sender, receiver, busy: false }
+        Resolver { waker, sender, receiver, busy: false }
     }
 
     /// Starts a lookup, unless one is running: then call it again later.
@@ -33,12 +32,12 @@ impl Resolver {
         if self.busy {
             return;
         }
-        let (address, sender, waker) = (address.clone(), self.sender.clone(), Arc::clone(&self.waker));
+        let (address, sender, waker) = (address.clone(), self.sender.clone(), self.waker.clone());
         let lookup = move || {
             let outcome = address.look_up();
             // The receiver may be gone when the node stops.
             let _ = sender.send(Resolved { address, outcome });
-            let _ = waker.wake();
+            waker.wake();
         };
         // If no thread can be started, the next dial asks again.
         self.busy = std::thread::Builder::new().name("resolver".to_owned()).stack_size(256 << 10).spawn(lookup).is_ok();

@@ -86,7 +86,7 @@ fn a_dead_peer_is_logged_once_when_lost_and_once_when_it_returns() {
 }
 
 #[test]
-fn a_node_under_load_has_one_thread() {
+fn a_node_with_small_batches_has_one_thread() {
     let cluster = Cluster::start(3);
     let load = Load::start(&cluster.endpoints(), 8);
     for _ in 0..10 {
