@@ -311,12 +311,15 @@ impl Replica {
         self.last_batch_count = entry_count;
     }
 
-    /// Whether this leader has entries to save, but fewer than last time.
+    /// Whether this leader could begin a save now, and its last one had several entries.
+    pub(crate) fn expects_more_writes(&self) -> bool {
+        self.raft.is_leader() && !self.raft.has_outstanding_save() && self.raft.log().unsaved_bytes() > 0 && self.last_batch_count > 1
+    }
+
+    /// Whether this leader expects more writes, and has fewer than its last save had.
     pub(crate) fn is_batch_short(&self) -> bool {
         let log = self.raft.log();
-        self.raft.is_leader()
-            && !self.raft.has_outstanding_save()
-            && (1..self.last_batch_count).contains(&(log.last_index().next().0 - log.first_unsaved().0))
+        self.expects_more_writes() && log.last_index().next().0 - log.first_unsaved().0 < self.last_batch_count
     }
 
     // Peers.

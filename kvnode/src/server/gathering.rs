@@ -15,24 +15,38 @@ use super::limits::GATHER_MAX;
 use crate::exit::Failure;
 
 impl Server {
-    /// Reads requests until the batch is as large as the last one, for half the time of the last sync at most.
+    /// Reads requests while writes keep arriving. If the batch is then smaller than the last one, waits for more: for half the time of the last sync at most.
     pub(super) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
-        if !self.node.replica.is_batch_short() {
+        if !self.node.replica.expects_more_writes() {
             return Ok(());
         }
-        let until = Instant::now() + Duration::from_micros(self.node.store().last_sync_us() / 2).min(GATHER_MAX);
-        while self.node.replica.is_batch_short()
-            && !self.is_turn_full()
-            && self.network.queues(ListenerKind::Client).is_empty()
-            && let Some(left) = until.checked_duration_since(Instant::now())
+        let until = Instant::now() + GATHER_MAX;
+        let mut wait_left = Duration::from_micros(self.node.store().last_sync_us() / 2);
+        while self.may_read_more()
+            && let start = Instant::now()
+            && start < until
         {
-            // mio would round the time up to a millisecond. After an error the loop just comes back sooner.
-            let _ = ppoll(&mut [PollFd::new(self.poll.registry().as_fd(), PollFlags::POLLIN)], Some(left.into()), None);
+            let last_index = self.node.raft().log().last_index();
             self.take_events(events, Duration::ZERO)?;
             self.read_ready(ListenerKind::Client, now);
+            if self.node.raft().log().last_index() > last_index {
+                continue;
+            }
+            if !self.node.replica.is_batch_short() || wait_left.is_zero() || !self.may_read_more() {
+                break;
+            }
+            // mio would round the time up to a millisecond. After an error the loop just comes back sooner.
+            let timeout = wait_left.min(until - start);
+            let _ = ppoll(&mut [PollFd::new(self.poll.registry().as_fd(), PollFlags::POLLIN)], Some(timeout.into()), None);
+            wait_left = wait_left.saturating_sub(start.elapsed()); // reading only gets counts as waiting
         }
         // A listener may have become ready meanwhile. It causes no second event.
         self.has_more_to_accept |= self.listeners.iter().any(|listener| listener.pending);
         Ok(())
+    }
+
+    /// Whether this turn has room for more requests, and has had the time for every ready client.
+    fn may_read_more(&mut self) -> bool {
+        !self.is_turn_full() && self.network.queues(ListenerKind::Client).is_empty()
     }
 }

@@ -16,8 +16,8 @@ pub(crate) const TURN_SMALL_BYTES_MAX: usize = 4 << 20;
 /// reply would cost a system call.
 pub(crate) const LONG_PIPELINE_BYTES_MIN: usize = 1 << 10;
 
-/// Longest wait for more writes before a sync. One slow sync must not delay the next batch, too.
-pub(crate) const GATHER_MAX: Duration = Duration::from_millis(1);
+/// Longest time to read and await more writes before a sync. One slow sync must not delay the next batch, too.
+pub(crate) const GATHER_MAX: Duration = Duration::from_millis(2);
 
 /// Bytes read from one connection in one turn, so that none delays the others.
 pub(crate) const TURN_CONNECTION_BYTES_MAX: usize = 1 << 20;
