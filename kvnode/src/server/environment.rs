@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::Server;
 use super::connection::ListenerKind;
-use super::limits::{GAP_PASSES_MAX, TURN_REQUEST_BYTES_MAX};
+use super::limits::{GAP_PASSES_MAX, POLL_AGAIN_AFTER, TURN_REQUEST_BYTES_MAX};
 use super::slow_turns::{Step, Turn};
 use crate::exit::Failure;
 use crate::turn::{Environment, finish_work, turn};
@@ -102,6 +102,10 @@ impl Environment for Sockets<'_> {
     }
 
     fn read_clients(&mut self) -> Result<(), Failure> {
+        // Clients that got their replies early in this turn may have sent new requests. These share the next sync or round of reads.
+        if self.now.elapsed() >= POLL_AGAIN_AFTER {
+            self.server.take_events(self.events, Duration::ZERO)?;
+        }
         self.server.accept(self.now);
         self.server.read_ready(ListenerKind::Client, self.now);
         self.server.gather(self.events, self.now)?;
