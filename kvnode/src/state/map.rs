@@ -4,6 +4,8 @@
 
 use std::ops::Bound::{self, Excluded, Included};
 
+use prefetch_index::prefetch_index;
+
 use crate::state::key::Key;
 use crate::state::leaf::Leaf;
 use crate::state::separators::{RangeId, Separators};
@@ -42,10 +44,9 @@ impl Map {
 
     /// Most time of a lookup is spent waiting for memory. Here the processor waits for the records of all keys at once. Returns their leaves.
     pub(super) fn prefetch(&self, keys: &[&[u8]]) -> Vec<&Leaf> {
-        let leaves: Vec<&Leaf> = keys.iter().map(|key| self.leaves.value(self.leaves.find(key))).collect();
-        leaves.iter().for_each(|leaf| prefetch(leaf.places()));
-        let records: Vec<&[u8]> = leaves.iter().zip(keys).map(|(leaf, key)| leaf.likely_record(key)).collect();
-        records.into_iter().for_each(prefetch);
+        let leaves = keys.iter().map(|key| self.leaves.value(self.leaves.find(key)));
+        let leaves: Vec<&Leaf> = leaves.inspect(|leaf| prefetch(leaf.places())).collect();
+        leaves.iter().zip(keys).for_each(|(leaf, key)| prefetch(leaf.likely_record(key)));
         leaves
     }
 
@@ -157,11 +158,12 @@ impl LiveMap<Slot<Vec<u8>>> for Map {
     }
 }
 
-/// Loads the first items into the processor's cache. Nothing depends on them, so the next instructions need not wait.
-fn prefetch<T: Copy>(items: &[T]) {
+/// Starts to load the first items into the processor's cache, and does not wait for them.
+fn prefetch<T>(items: &[T]) {
     for line in items.chunks(CACHE_LINE_LEN / size_of::<T>()).take(PREFETCHED_LINES_MAX) {
-        std::hint::black_box(line[0]);
+        prefetch_index(line, 0);
     }
+    prefetch_index(items, items.len().saturating_sub(1)); // an unaligned slice may end in one more cache line
 }
 
 /// The shortest prefix of `right` that is greater than `left`.
