@@ -21,6 +21,7 @@ mod requests; // requests to a chosen node
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clerk::core::Timeouts;
 use kvnode::ClientId;
 use raft::{EntryId, Index, Term};
 use wire::command::{Op, SessionId};
@@ -96,7 +97,8 @@ impl Cluster {
     pub fn stopped(seed: u64, node_count: usize, conditions: Conditions, limits: Limits) -> Cluster {
         let plan = Plan {
             starts_us: vec![NEVER_US; node_count],
-            workload: Workload { clerk_count: 0, ..Plan::calm(seed, node_count).workload },
+            // Scripts check how long calls take, so their clerks have the real timeouts.
+            workload: Workload { clerk_count: 0, timeouts: Timeouts::default(), ..Plan::calm(seed, node_count).workload },
             // Messages are independent of each other, as in the labs: a cut does not break connections.
             network: NetworkPlan { in_order: false, ..NetworkPlan::good(node_count) },
             // In half of the seeds syncs take time, so that a power cut can happen during one; in the others they take none.
