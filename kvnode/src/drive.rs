@@ -54,9 +54,8 @@ impl Node {
         if let Some(save) = &ready.save {
             outbox.flush();
             self.replica.saving(save.entries.len() as u64);
-            self.replica.last_save_mode = self.save_mode();
             self.counters.batches.add(save.entries.len() as u64);
-            if self.replica.store.save_with(save, self.replica.last_save_mode)? == SaveStatus::Synced {
+            if self.replica.store.save_with(save, self.save_mode())? == SaveStatus::Synced {
                 synced_us = self.replica.store.last_sync_us();
                 self.counters.blocking_syncs_us += synced_us;
                 self.saved(save.token);
@@ -125,9 +124,6 @@ impl Node {
     pub(crate) fn poll_save(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         let Some(token) = self.replica.store.poll_saved()? else { return Ok(()) };
         self.saved(token);
-        if self.replica.last_save_mode == SaveMode::Blocking {
-            return Ok(());
-        }
         // Background saves follow each other at once. Promises must not wait for the next, and files cannot be maintained while it runs.
         self.release(outbox);
         outbox.flush();

@@ -12,7 +12,7 @@ pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 mod send_snapshot; // sending a snapshot to a peer
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
 
-use data::{Recovered, Recycling, SaveMode, Store, StoreError};
+use data::{Recovered, Recycling, Store, StoreError};
 use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft, SaveToken};
 
 use crate::limits;
@@ -64,7 +64,6 @@ pub(crate) struct Replica {
     pub(crate) tell_commit_at_us: Option<u64>,
     /// At least one tick has passed since the last `maintain`.
     ticked: bool,
-    pub(crate) last_save_mode: SaveMode,
     pub(crate) events: Vec<Event>,
     pub(crate) coverage: CoverageMarks,
 }
@@ -117,7 +116,6 @@ impl Replica {
             committed: Index(0),
             tell_commit_at_us: None,
             ticked: false,
-            last_save_mode: SaveMode::Blocking,
             events: Vec::new(),
             coverage: CoverageMarks::default(),
         }
@@ -279,7 +277,7 @@ impl Replica {
             self.store.trim_slice()?;
         }
         // Keep the tick for `Node::poll_save`: trimming must wait for the save.
-        self.ticked &= self.store.is_syncing() && self.last_save_mode == SaveMode::Background;
+        self.ticked &= self.store.is_syncing();
         Ok(())
     }
 

@@ -52,7 +52,7 @@ fn faults_that_wait_for_a_condition_reach_it() {
     for path in ["a follower gets a read reply for an earlier incarnation", "an interrupted installation is finished at start"] {
         let is_reached = |seed, waiting| reached_by_waiting(seed, waiting).counts().any(|(name, count)| name == path && count > 0);
         let wanted = effort::share(3);
-        let only_with = (420..480).filter(|seed| is_reached(*seed, true) && !is_reached(*seed, false));
+        let only_with = (420..600).filter(|seed| is_reached(*seed, true) && !is_reached(*seed, false));
         assert_eq!(only_with.take(wanted).count(), wanted, "seeds that reach it only with these faults: {path}");
     }
 }

@@ -90,7 +90,7 @@ fn the_loop_waits_for_a_save_when_the_next_batch_is_full_or_a_whole_tick_has_pas
 
 #[test]
 fn old_files_are_freed_between_background_saves_and_saves_block_if_that_is_too_slow() {
-    let (mut follower, _) = saving_follower();
+    let (mut follower, mut outbox) = saving_follower();
     let first_snapshot = follower.disk.files().into_iter().find(|name| name.starts_with("snapshot/")).unwrap();
     // Each save leaves a segment and a snapshot to free.
     for _ in 0..50 {
@@ -102,5 +102,7 @@ fn old_files_are_freed_between_background_saves_and_saves_block_if_that_is_too_s
         assert!(follower.disk.sync_is_held());
     }
     assert!(!follower.disk.files().contains(&first_snapshot));
-    assert_eq!(follower.node.replica.last_save_mode, SaveMode::Blocking);
+    follower.disk.finish_sync();
+    follower.node.poll_save(&mut outbox).unwrap();
+    assert_eq!(follower.node.save_mode(), SaveMode::Blocking);
 }
