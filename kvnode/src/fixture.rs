@@ -130,3 +130,11 @@ pub(crate) fn append(leader_term: Term, prev: EntryId, leader_commit: u64, entri
     let (prev_log_index, prev_log_term, leader_commit) = (prev.index, prev.term, Index(leader_commit));
     (Message::Append { term: leader_term, prev_log_index, prev_log_term, leader_commit, entries: metas }, entries.concat())
 }
+
+/// A client asks to delete a key.
+pub(crate) fn request_write(node: &mut Node) {
+    let call = wire::CallId { session: wire::SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+    let mut command = Vec::new();
+    wire::encode_write(&call, &wire::Op::Delete { key: b"k" }, &mut command);
+    node.request(ClientId(1), 1, wire::Request::Write { command: &command }, 0);
+}

@@ -5,7 +5,7 @@ use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{Frame, FrameBuffer, Kind, PeerFrame, RefusedReason, Reply};
 
 use crate::ClientId;
-use crate::fixture::{INCARNATION, Member, append, entry};
+use crate::fixture::{INCARNATION, Member, append, entry, request_write};
 
 #[test]
 fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
@@ -20,10 +20,7 @@ fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
 fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
     let Member { mut node, .. } = Member::elected();
     node.state.users.apply(&wire::UserOp::Add { name: "ann" });
-    let call = wire::CallId { session: wire::SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
-    let mut command = Vec::new();
-    wire::encode_write(&call, &wire::Op::Delete { key: b"k" }, &mut command);
-    node.request(ClientId(1), 1, wire::Request::Write { command: &command }, 0);
+    request_write(&mut node);
     assert_eq!(node.requests.take_replies()[0].1, Reply::Busy { reason: wire::BusyReason::Uncommitted });
 }
 

@@ -147,3 +147,47 @@ impl Environment for Sockets<'_> {
         self.times.end_step(Step::Send);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use data::{SaveMode, SaveStatus};
+
+    use super::*;
+    use crate::fixture::request_write;
+    use crate::server::turns::{greeted_client, in_flight, server};
+
+    #[test]
+    fn the_log_can_be_sealed_at_a_stop_during_a_background_save() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut server, mut events) = (server(dir.path()), Events::with_capacity(8));
+        while !server.node.raft().is_leader() || server.node.has_work() {
+            server.turn(&mut events).unwrap();
+        }
+        request_write(&mut server.node);
+        // A sole voter would not choose this mode.
+        let save = server.node.replica.raft.take_ready().save.unwrap();
+        assert_eq!(server.node.replica.store.save_with(&save, SaveMode::Background).unwrap(), SaveStatus::Pending);
+
+        server.finish_work().unwrap();
+        assert!(server.node.store().needs_seal());
+        assert_eq!(server.node.state().last_applied(), server.node.raft().log().last());
+    }
+
+    #[test]
+    fn a_long_turn_reads_a_request_that_came_after_its_first_poll() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut server, mut events) = (server(dir.path()), Events::with_capacity(8));
+        let (mut client, mut get) = (greeted_client(&mut server), Vec::new());
+        let mut turn = Sockets::new(&mut server, &mut events);
+        turn.read_clients().unwrap();
+
+        wire::encode_request(1, &wire::Request::Get { key: b"k" }, &mut get);
+        client.write_all(&get).unwrap();
+        while in_flight(turn.server) != [1] {
+            assert!(turn.now.elapsed() < Duration::from_secs(20), "the turn does not poll again");
+            turn.read_clients().unwrap();
+        }
+    }
+}

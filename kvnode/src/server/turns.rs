@@ -137,7 +137,7 @@ fn full_turns_until(server: &mut Server, is_done: impl Fn(&Server) -> bool) {
 }
 
 /// Number of requests that were taken from each client.
-fn in_flight(server: &Server) -> Vec<u64> {
+pub(super) fn in_flight(server: &Server) -> Vec<u64> {
     let of = |connection: &Connection| match &connection.state {
         ConnectionState::Client(client) => Some(u64::from(client.in_flight)),
         _ => None,
@@ -145,7 +145,7 @@ fn in_flight(server: &Server) -> Vec<u64> {
     server.network.iter().filter_map(|(_, connection)| of(connection)).collect()
 }
 
-fn greeted_client(server: &mut Server) -> TcpStream {
+pub(super) fn greeted_client(server: &mut Server) -> TcpStream {
     let before = greeted(server, ListenerKind::Client);
     let mut stream = TcpStream::connect(server.listeners[0].address).unwrap();
     stream.set_nodelay(true).unwrap();
