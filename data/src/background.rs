@@ -5,6 +5,8 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use crate::limits::{SKIPPED_YIELDS, YIELD_TIME_MAX};
+
 type Job = Box<dyn FnOnce() -> io::Result<()> + Send>;
 /// How long a job took, or why it failed.
 type JobResult = io::Result<Duration>;
@@ -16,6 +18,7 @@ pub(crate) struct Background {
     pub(crate) waker: Option<Waker>,
     worker: Option<Worker>,
     is_running: bool,
+    yields_to_skip: u32,
     /// The duration of a successful job, until `poll` returns it.
     finished: Option<Duration>,
 }
@@ -40,9 +43,22 @@ impl Background {
         assert!(self.finished.is_none(), "the previous result was not taken");
         self.is_running = true;
         self.worker.as_ref().expect("`try_spawn` has succeeded").jobs.send(Box::new(job)).map_err(|_| thread_ended())?;
-        // The writer may share this core. Let it start its I/O now, not after the caller's work.
-        thread::yield_now();
+        self.yield_to_writer(|| {
+            let start = Instant::now();
+            thread::yield_now();
+            start.elapsed()
+        });
         Ok(())
+    }
+
+    /// The writer may share this core. Let it start its I/O now, not after the caller's work. But on a busy machine a yield gives a whole time slice
+    /// to another process, so some are skipped after a slow one.
+    fn yield_to_writer(&mut self, timed_yield: impl FnOnce() -> Duration) {
+        if self.yields_to_skip > 0 {
+            self.yields_to_skip -= 1;
+        } else if timed_yield() > YIELD_TIME_MAX {
+            self.yields_to_skip = SKIPPED_YIELDS;
+        }
     }
 
     /// Returns the duration of the job, or its error, once. `None`: it is still running, or there is none.
@@ -126,6 +142,18 @@ mod tests {
         woken.recv_timeout(Duration::from_secs(60)).unwrap();
         assert!(background.poll().unwrap().is_some());
         assert!(background.poll().unwrap().is_none());
+    }
+
+    #[test]
+    fn yields_are_skipped_for_a_while_after_a_slow_one() {
+        let (mut background, mut yielded) = (Background::default(), Vec::new());
+        for job in 0..SKIPPED_YIELDS + 4 {
+            background.yield_to_writer(|| {
+                yielded.push(job);
+                if job == 1 { 2 * YIELD_TIME_MAX } else { YIELD_TIME_MAX }
+            });
+        }
+        assert_eq!(yielded, [0, 1, SKIPPED_YIELDS + 2, SKIPPED_YIELDS + 3]);
     }
 
     #[test]
