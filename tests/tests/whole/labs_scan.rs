@@ -121,7 +121,7 @@ fn t_c1_a_reconnected_node_gets_new_keys_and_loses_deleted_ones() {
     });
     cluster.resume(victim);
     cluster.wait_equal();
-    assert!(cluster.log(victim).contains("caught up"), "it was sent a snapshot: {}", cluster.log(victim));
+    wait_until("it says that it was sent a snapshot", WAIT_MAX, || cluster.log(victim).contains("caught up"));
 
     let stale = |cluster: &Cluster, key: &str| cluster.kvcli_at([victim], ["get", "--stale", key]);
     for (key, value) in [("k1", &b"v1"[..]), ("k100", b"v"), ("k114", b"v")] {

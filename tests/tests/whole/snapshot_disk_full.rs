@@ -171,7 +171,7 @@ fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catche
     disk.free();
     cluster.wait_equal();
     assert_eq!(cluster.pid(number), pid, "it never stopped");
-    let log = cluster.log(number);
-    assert!(log.contains(ROOM_AGAIN) && log.contains("caught up"), "{log}");
+    // A node writes its log lines at the end of a turn, after its replies.
+    wait_until("it says so", WAIT_MAX, || [ROOM_AGAIN, "caught up"].iter().all(|line| cluster.log(number).contains(line)));
     acknowledged.check(&mut client);
 }
