@@ -10,7 +10,7 @@ use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
-use crate::limits::{BACKGROUND_BATCH_LEN_MIN, PREFETCHED_ENTRIES_MAX, TELL_COMMIT_AFTER_US};
+use crate::limits::{BACKGROUND_BATCH_LEN_MIN, PREFETCHED_ENTRIES_MAX, UPDATE_FOLLOWERS_AFTER_US};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
@@ -205,7 +205,7 @@ impl Node {
             self.requests.staleness.heard(raft.commit_index(), self.replica.clock.now_us);
             if self.replica.committed < raft.commit_index() {
                 self.replica.committed = raft.commit_index();
-                self.replica.tell_commit_at_us = Some(self.replica.clock.now_us + TELL_COMMIT_AFTER_US);
+                self.replica.update_followers_at_us = Some(self.replica.clock.now_us + UPDATE_FOLLOWERS_AFTER_US);
             }
         }
         // A new leader knows all committed entries only once one of its own term is committed.

@@ -59,9 +59,9 @@ pub(crate) struct Replica {
     ticks_without_leader: u32,
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
-    /// The commit index that this leader has last seen, and when to tell the others.
+    /// The commit index that this leader has last seen, and when to update the others.
     pub(crate) committed: Index,
-    pub(crate) tell_commit_at_us: Option<u64>,
+    pub(crate) update_followers_at_us: Option<u64>,
     /// At least one tick has passed since the last `maintain`.
     ticked: bool,
     pub(crate) events: Vec<Event>,
@@ -84,6 +84,7 @@ impl Replica {
                 inflight_bytes_max: limits::INFLIGHT_BYTES_MAX,
                 uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX,
                 unsaved_bytes_max: limits::UNSAVED_BYTES_MAX,
+                deferred_bytes_max: config.max_log_bytes.deferred_bytes_max(),
             },
             raft::Recovered {
                 hard_state: recovered.hard_state,
@@ -114,7 +115,7 @@ impl Replica {
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
             committed: Index(0),
-            tell_commit_at_us: None,
+            update_followers_at_us: None,
             ticked: false,
             events: Vec::new(),
             coverage: CoverageMarks::default(),
@@ -144,8 +145,8 @@ impl Replica {
     /// Time has passed, perhaps less than a tick.
     pub(crate) fn pass_time(&mut self, now_us: u64) {
         self.clock.read(now_us);
-        if self.tell_commit_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
-            self.raft.tell_commit_index();
+        if self.update_followers_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
+            self.raft.update_followers();
         }
     }
 
