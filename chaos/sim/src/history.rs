@@ -146,7 +146,13 @@ impl World {
                 must!(is_true, "a lock has the holder that is named", "{call}: {state:?}, and it is {holds:?}");
             }
             Ok(Answer::Status(_) | Answer::Leases { .. } | Answer::Locks { .. } | Answer::Users(_)) => {}
-            Err(ClerkError::Unknown { .. }) => report.unknown += 1,
+            Err(ClerkError::Unknown { .. }) => {
+                report.unknown += 1;
+                // The operator may switch off a removed node that has just taken the write. A session that began at its old state may have expired.
+                if self.last_write == Some(place) && self.member_change.is_some() {
+                    self.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
+                }
+            }
             Err(ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } | ClerkError::Conflict { .. } | ClerkError::BufferLost { .. }) => {
                 report.not_done += 1;
                 if self.last_write == Some(place) {

@@ -335,6 +335,13 @@ fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
     assert!(ended_alone > share(10), "{ended_alone}");
 }
 
+/// The last write goes to a removed node just before its machine is switched off, and correctly ends as unknown.
+#[test]
+fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
+    let report = run(&Plan::draw(3_039_529_538, 3, Profile::Snapshots));
+    assert!(report.effects[Effect::MemberRemoved] > 0, "the plan of this seed has changed");
+}
+
 /// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan of a quiet cluster.
 #[test]
 fn a_last_scan_that_the_end_of_a_lease_has_ended_is_made_again() {
