@@ -9,5 +9,5 @@ pub(crate) const STALLED_ELECTION_TIMEOUTS: u64 = 10;
 /// Consecutive commits of the whole log before a leader defers appends. Occasional writes reach all followers at once.
 pub(crate) const STREAK_COMMITS_MIN: u32 = 2;
 
-/// Deferred entries of a follower. More would delay watches and stale reads there, for little gain: with 15, puts are 1 % faster.
+/// Deferred entries of a follower. More would delay watches and stale reads there, for little gain (docs/PERFORMANCE.md).
 pub(crate) const DEFERRED_ENTRIES_MAX: u32 = 7;
