@@ -13,6 +13,7 @@ pub(crate) mod locks; // named locks and their queues
 mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
+mod prefetch; // loads memory before it is needed
 mod separators; // finds the leaf of a key
 pub(crate) mod sessions; // makes a repeated call run only once
 mod slot; // the value, version and lease of a key

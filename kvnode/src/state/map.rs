@@ -4,18 +4,13 @@
 
 use std::ops::Bound::{self, Excluded, Included};
 
-use prefetch_index::prefetch_index;
-
 use crate::state::key::Key;
 use crate::state::leaf::Leaf;
+use crate::state::prefetch::prefetch;
 use crate::state::separators::{RangeId, Separators};
 use crate::state::slot::{NewValue, Slot};
 use crate::state::sorted_keys::common_len;
 use crate::state::views::LiveMap;
-
-const CACHE_LINE_LEN: usize = 64;
-/// The processor fetches the rest of a longer record by itself, while it is copied.
-const PREFETCHED_LINES_MAX: usize = 6;
 
 pub(crate) struct Map {
     leaves: Separators<Leaf>,
@@ -156,14 +151,6 @@ impl LiveMap<Slot<Vec<u8>>> for Map {
     fn borrow_value(saved: &Slot<Vec<u8>>) -> Slot<&[u8]> {
         saved.with(&saved.value[..])
     }
-}
-
-/// Starts to load the first items into the processor's cache, and does not wait for them.
-fn prefetch<T>(items: &[T]) {
-    for line in items.chunks(CACHE_LINE_LEN / size_of::<T>()).take(PREFETCHED_LINES_MAX) {
-        prefetch_index(line, 0);
-    }
-    prefetch_index(items, items.len().saturating_sub(1)); // an unaligned slice may end in one more cache line
 }
 
 /// The shortest prefix of `right` that is greater than `left`.
