@@ -39,8 +39,9 @@ impl Map {
 
     /// Most time of a lookup is spent waiting for memory. Here the processor waits for the records of all keys at once. Returns their leaves.
     pub(super) fn prefetch(&self, keys: &[&[u8]]) -> Vec<&Leaf> {
-        let leaves = keys.iter().map(|key| self.leaves.value(self.leaves.find(key)));
-        let leaves: Vec<&Leaf> = leaves.inspect(|leaf| prefetch(leaf.places())).collect();
+        // Each pass is a loop of its own, so that its cache misses overlap.
+        let leaves: Vec<&Leaf> = keys.iter().map(|key| self.leaves.value(self.leaves.find(key))).collect();
+        leaves.iter().for_each(|leaf| prefetch(leaf.places()));
         leaves.iter().zip(keys).for_each(|(leaf, key)| prefetch(leaf.likely_record(key)));
         leaves
     }
