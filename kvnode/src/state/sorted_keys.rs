@@ -95,7 +95,7 @@ pub(super) fn common_len(one: &[u8], other: &[u8]) -> usize {
 fn head(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
         Some(first) => u64::from_be_bytes(*first),
-        None => bytes.iter().zip((0..u64::BITS / 8).rev()).map(|(byte, place)| u64::from(*byte) << (8 * place)).sum(),
+        None => bytes.iter().rfold(0, |head, byte| u64::from(*byte) << (u64::BITS - 8) | head >> 8),
     }
 }
 
