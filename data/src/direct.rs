@@ -9,24 +9,29 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use nix::libc;
 
-use crate::limits::{BLOCK_LEN, DIRECT_KEPT_LEN};
+use crate::limits::BLOCK_LEN;
+use crate::write_buffer::WriteBuffer;
 
 /// Turns writes at the end of a log into writes of whole blocks from aligned memory.
 #[derive(Debug, Default)]
 pub(crate) struct DirectWriter {
     /// The same file, opened for direct writes. `None`: the system does not support them.
     direct: Option<File>,
-    /// Holds the blocks of the last write, from its first aligned address on.
-    memory: Vec<u8>,
+    /// Holds the blocks of the last write.
+    buffer: WriteBuffer,
     /// The offsets of these blocks in the file.
     held: Range<u64>,
 }
 
 impl DirectWriter {
-    pub(crate) fn new(file: &File) -> DirectWriter {
+    pub(crate) fn new(file: &File, buffer: WriteBuffer) -> DirectWriter {
         // The path of the file may name another one by now.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        DirectWriter { direct: OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok(), ..DirectWriter::default() }
+        DirectWriter { direct: OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok(), buffer, held: 0..0 }
+    }
+
+    pub(crate) fn into_buffer(self) -> WriteBuffer {
+        self.buffer
     }
 
     /// Writes the parts at `offset`, and zeros up to the end of their last block. Nothing else may have changed `file` since `new`.
@@ -42,40 +47,24 @@ impl DirectWriter {
         let before = &mut [0; BLOCK_LEN][..distance(start, offset)];
         let held = std::mem::take(&mut self.held);
         if held.contains(&start) {
-            before.copy_from_slice(&aligned(&self.memory)[distance(held.start, start)..][..before.len()]);
+            before.copy_from_slice(&self.buffer.blocks()[distance(held.start, start)..][..before.len()]);
         } else {
             file.read_exact_at(before, start)?;
         }
-        self.assemble(before, parts);
-        self.held = start..start + aligned(&self.memory).len() as u64;
+        self.buffer.fill(before, parts)?;
+        self.held = start..start + self.buffer.blocks().len() as u64;
         Ok(())
     }
 
     /// The second half of `write`: waits for the disk.
     pub(crate) fn write_prepared(&mut self, file: &File) -> io::Result<()> {
-        let (blocks, start) = (aligned(&self.memory), self.held.start);
+        let (blocks, start) = (self.buffer.blocks(), self.held.start);
         match self.direct.as_ref().unwrap_or(file).write_all_at(blocks, start) {
             // The disk has not failed: it needs longer blocks, or the file system refuses direct writes only now.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) && self.direct.take().is_some() => file.write_all_at(blocks, start),
             written => written,
         }
     }
-
-    fn assemble(&mut self, before: &[u8], parts: &[&[u8]]) {
-        let len = parts.iter().fold(before.len(), |len, part| len + part.len()).next_multiple_of(BLOCK_LEN);
-        self.memory.clear();
-        self.memory.shrink_to(DIRECT_KEPT_LEN.max(BLOCK_LEN + len));
-        self.memory.reserve(BLOCK_LEN + len); // from here on its address stays
-        let skipped = self.memory.as_ptr().align_offset(BLOCK_LEN);
-        self.memory.resize(skipped, 0);
-        self.memory.extend_from_slice(before);
-        parts.iter().for_each(|part| self.memory.extend_from_slice(part));
-        self.memory.resize(skipped + len, 0);
-    }
-}
-
-fn aligned(memory: &[u8]) -> &[u8] {
-    &memory[memory.as_ptr().align_offset(BLOCK_LEN)..]
 }
 
 fn distance(from: u64, to: u64) -> usize {
@@ -91,10 +80,10 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         let (file, mut expected) = (tempfile::tempfile().unwrap(), vec![0xee; 1 << 20]);
         file.write_all_at(&expected, 0).unwrap();
-        let (mut writer, mut offset) = (DirectWriter::new(&file), 64);
+        let (mut writer, mut offset) = (DirectWriter::new(&file, WriteBuffer::default()), 64);
         for number in 1..=100 {
             match number % 20 {
-                0 => writer = DirectWriter::new(&file),
+                0 => writer = DirectWriter::new(&file, writer.into_buffer()),
                 15 => writer = DirectWriter::default(), // without support
                 _ => {}
             }

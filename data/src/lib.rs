@@ -69,6 +69,7 @@ pub mod fake;
 mod header; // the header of segments and snapshots
 pub mod limits;
 mod real;
+mod write_buffer; // the memory of direct writes
 
 pub use batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
 pub use disk::{Disk, File, SyncStatus};

@@ -33,7 +33,9 @@ pub const CACHE_KEPT_LEN: usize = 4 << 20;
 /// Direct writes cover whole blocks of this length, in bytes: the block of most file systems, and the longest sector of ordinary disks.
 pub const BLOCK_LEN: usize = 4 << 10;
 /// Memory for direct writes that is kept after a long batch, in bytes.
-pub const DIRECT_KEPT_LEN: usize = 4 << 20;
+pub const DIRECT_KEPT_LEN: usize = 2 * HUGE_PAGE_LEN;
+/// A huge page, in bytes, on machines whose ordinary pages have 4 KiB.
+pub const HUGE_PAGE_LEN: usize = 2 << 20;
 /// If a yield to the log's writer takes longer, another process has had the core: the writer needs only microseconds to start its I/O.
 pub const YIELD_TIME_MAX: Duration = Duration::from_millis(2);
 /// Yields that are skipped after such a slow one. A time slice of 4 ms then costs about 0.1 ms per save.

@@ -24,6 +24,7 @@ use crate::lock::LOCK;
 use crate::segment_name::LOG_DIR;
 use crate::snapshot::SNAPSHOT_DIR;
 use crate::starts::STARTS;
+use crate::write_buffer::WriteBuffer;
 
 /// Only the owner may read keys, values and the disk id.
 const DIR_MODE: u32 = 0o700;
@@ -33,14 +34,16 @@ const FILE_MODE: u32 = 0o600;
 pub struct RealDisk {
     dir: PathBuf,
     writable: bool,
-    syncs: Rc<Syncs>,
+    saves: Rc<Saves>,
 }
 
 /// Shared by a directory and its open files.
 #[derive(Debug, Default)]
-struct Syncs {
+struct Saves {
     background: RefCell<Background>,
     last_duration: Cell<Duration>,
+    /// From the last closed segment, for the next one.
+    free_buffer: RefCell<WriteBuffer>,
 }
 
 impl RealDisk {
@@ -99,7 +102,7 @@ impl RealDisk {
         if !fs::metadata(dir)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
-        Ok(RealDisk { dir: dir.to_owned(), writable, syncs: Rc::default() })
+        Ok(RealDisk { dir: dir.to_owned(), writable, saves: Rc::default() })
     }
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
@@ -108,7 +111,7 @@ impl RealDisk {
             direct: Arc::default(),
             is_queued: Cell::default(),
             write_time: Cell::default(),
-            syncs: self.syncs.clone(),
+            saves: self.saves.clone(),
         }))
     }
 
@@ -139,16 +142,16 @@ impl Disk for RealDisk {
     }
 
     fn sync_finished(&mut self) -> io::Result<bool> {
-        let finished = self.syncs.background.borrow_mut().poll()?;
-        Ok(finished.map(|duration| self.syncs.last_duration.set(duration)).is_some())
+        let finished = self.saves.background.borrow_mut().poll()?;
+        Ok(finished.map(|duration| self.saves.last_duration.set(duration)).is_some())
     }
 
     fn wait_for_sync(&mut self) -> io::Result<()> {
-        self.syncs.background.borrow_mut().wait()
+        self.saves.background.borrow_mut().wait()
     }
 
     fn set_waker(&mut self, waker: Waker) {
-        self.syncs.background.borrow_mut().waker = Some(waker);
+        self.saves.background.borrow_mut().waker = Some(waker);
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -169,7 +172,7 @@ impl Disk for RealDisk {
     }
 
     fn last_sync_us(&self) -> u64 {
-        u64::try_from(self.syncs.last_duration.get().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(self.saves.last_duration.get().as_micros()).unwrap_or(u64::MAX)
     }
 }
 
@@ -182,7 +185,22 @@ struct RealFile {
     is_queued: Cell<bool>,
     /// A direct write waits for the disk, so its time counts as part of the next sync.
     write_time: Cell<Duration>,
-    syncs: Rc<Syncs>,
+    saves: Rc<Saves>,
+}
+
+impl RealFile {
+    fn new_writer(&self) -> DirectWriter {
+        DirectWriter::new(&self.file, self.saves.free_buffer.take())
+    }
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        // A background save may still need the writer.
+        if let Some(writer) = Arc::get_mut(&mut self.direct).and_then(|direct| direct.get_mut().ok()?.take()) {
+            self.saves.free_buffer.replace(writer.into_buffer());
+        }
+    }
 }
 
 impl File for RealFile {
@@ -210,17 +228,17 @@ impl File for RealFile {
 
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let start = Instant::now();
-        lock(&self.direct).get_or_insert_with(|| DirectWriter::new(&self.file)).write(&self.file, offset, parts)?;
+        lock(&self.direct).get_or_insert_with(|| self.new_writer()).write(&self.file, offset, parts)?;
         self.write_time.update(|time| time + start.elapsed());
         Ok(())
     }
 
     fn queue_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        if !self.syncs.background.borrow_mut().try_spawn() {
+        if !self.saves.background.borrow_mut().try_spawn() {
             return self.write_tail(offset, parts);
         }
         self.is_queued.set(true);
-        lock(&self.direct).get_or_insert_with(|| DirectWriter::new(&self.file)).prepare(&self.file, offset, parts)
+        lock(&self.direct).get_or_insert_with(|| self.new_writer()).prepare(&self.file, offset, parts)
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
@@ -245,7 +263,7 @@ impl File for RealFile {
     fn sync(&self) -> io::Result<()> {
         let start = Instant::now();
         let result = self.file.sync_data(); // fdatasync also syncs a changed length
-        self.syncs.last_duration.set(self.write_time.take() + start.elapsed());
+        self.saves.last_duration.set(self.write_time.take() + start.elapsed());
         result
     }
 
@@ -254,7 +272,7 @@ impl File for RealFile {
             return self.sync().map(|()| SyncStatus::Done);
         }
         let (file, direct) = (self.file.clone(), self.direct.clone());
-        self.syncs.background.borrow_mut().start(move || {
+        self.saves.background.borrow_mut().start(move || {
             lock(&direct).as_mut().expect("blocks are queued").write_prepared(&file)?;
             file.sync_data()
         })?;
@@ -272,6 +290,20 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).expect("it is there").permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn the_next_file_gets_the_write_buffer_but_none_of_its_bytes() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = RealDisk::open(dir.path()).unwrap();
+        disk.create("first").unwrap().write_tail(0, &[b"old bytes"]).unwrap();
+        assert!(disk.saves.free_buffer.borrow().blocks().starts_with(b"old bytes"));
+
+        let next = disk.create("next").unwrap();
+        next.write_at(0, b"ne").unwrap();
+        next.write_tail(2, &[b"w"]).unwrap();
+        assert!(disk.saves.free_buffer.borrow().blocks().is_empty());
+        assert!(fs::read(dir.path().join("next")).unwrap().starts_with(b"new\0\0\0"));
     }
 
     #[test]

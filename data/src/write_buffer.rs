@@ -1,0 +1,77 @@
+//! The memory from which a direct write goes to the disk.
+//!
+//! Each entry of a write's scatter-gather list takes time. Ordinary memory needs one for every page, so the buffer asks for transparent huge pages.
+
+use std::io;
+use std::ops::Range;
+
+use memmap2::{Advice, MmapMut};
+
+use crate::limits::{BLOCK_LEN, DIRECT_KEPT_LEN, HUGE_PAGE_LEN};
+
+/// Whole blocks at an aligned address.
+#[derive(Debug, Default)]
+pub(crate) struct WriteBuffer {
+    /// Huge pages. They are never replaced: the kernel may have to compact memory to find new ones.
+    kept: Option<MmapMut>,
+    /// Ordinary pages, while the content is too long for `kept`.
+    long: Option<MmapMut>,
+    content: Range<usize>,
+}
+
+impl WriteBuffer {
+    pub(crate) fn blocks(&self) -> &[u8] {
+        self.long.as_ref().or(self.kept.as_ref()).map_or(&[], |memory| &memory[self.content.clone()])
+    }
+
+    /// Replaces the content with `before`, the parts, and zeros up to the end of their last block.
+    pub(crate) fn fill(&mut self, before: &[u8], parts: &[&[u8]]) -> io::Result<()> {
+        let len = parts.iter().fold(before.len(), |len, part| len + part.len());
+        let mut rest = self.reset(len.next_multiple_of(BLOCK_LEN))?;
+        for part in [&before].into_iter().chain(parts) {
+            rest.split_off_mut(..part.len()).expect("`len` covers all parts").copy_from_slice(part);
+        }
+        rest.fill(0);
+        Ok(())
+    }
+
+    /// Returns the memory for new content. It may hold old bytes.
+    fn reset(&mut self, len: usize) -> io::Result<&mut [u8]> {
+        self.content = 0..0;
+        let long = self.long.take().filter(|long| len <= long.len());
+        let (memory, alignment) = if len > DIRECT_KEPT_LEN {
+            (self.long.insert(long.map_or_else(|| MmapMut::map_anon(len), Ok)?), BLOCK_LEN)
+        } else {
+            let kept = self.kept.take().map_or_else(map_huge_pages, Ok)?;
+            (self.kept.insert(kept), HUGE_PAGE_LEN)
+        };
+        let start = memory.as_ptr().align_offset(alignment);
+        self.content = start..start + len;
+        Ok(&mut memory[start..start + len])
+    }
+}
+
+fn map_huge_pages() -> io::Result<MmapMut> {
+    let memory = MmapMut::map_anon(HUGE_PAGE_LEN + DIRECT_KEPT_LEN)?; // not every kernel aligns it
+    let _ = memory.advise(Advice::HugePage); // ordinary pages work, too
+    Ok(memory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_batches_get_more_memory_until_the_next_short_one() {
+        const KEPT: usize = DIRECT_KEPT_LEN;
+        let mut buffer = WriteBuffer::default();
+        for (byte, len) in (1..).zip([5000, KEPT, KEPT + 9, KEPT + 5000, KEPT + 1, 9, 1]) {
+            let mut expected = vec![byte; len];
+            buffer.fill(&expected[..1], &[&expected[1..]]).unwrap();
+            expected.resize(len.next_multiple_of(BLOCK_LEN), 0);
+            assert!(buffer.blocks() == expected, "{len} bytes");
+            assert_eq!(buffer.blocks().as_ptr().align_offset(if len > KEPT { BLOCK_LEN } else { HUGE_PAGE_LEN }), 0);
+            assert_eq!((buffer.kept.is_some(), buffer.long.is_some()), (true, len > KEPT));
+        }
+    }
+}
