@@ -307,6 +307,19 @@ mod tests {
     }
 
     #[test]
+    fn the_write_buffer_is_kept_after_a_background_save() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = RealDisk::open(dir.path()).unwrap();
+        disk.set_waker(Waker::noop().clone());
+        let file = disk.create("first").unwrap();
+        file.queue_tail(0, &[b"saved"]).unwrap();
+        assert_eq!(file.start_sync().unwrap(), SyncStatus::Pending);
+        disk.wait_for_sync().unwrap();
+        drop(file);
+        assert!(disk.saves.free_buffer.borrow().blocks().starts_with(b"saved"));
+    }
+
+    #[test]
     fn new_files_and_directories_are_unreadable_for_other_users() {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let dir = parent.path().join("above/n1");
