@@ -63,5 +63,5 @@ pub const TRIM_SLICE_LEN: u64 = 1 << 20;
 pub const TRIM_LATE_SEGMENTS: u64 = 8;
 /// With more unneeded snapshots than this, freeing is sped up. One may be pinned by a transfer.
 pub const TRIM_LATE_SNAPSHOTS: usize = 4;
-/// Bytes of a snapshot that one call reads while loading it. They stay in the processor's cache while they are checked and decoded.
+/// Bytes of a snapshot that one call reads while loading it. They stay in the processor's cache while they are checked.
 pub const SNAPSHOT_READ_LEN: usize = 64 << 10;

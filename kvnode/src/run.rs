@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::thread;
+use std::thread::{self, Scope};
 use std::time::Instant;
 
 use crate::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use address::Address;
-use data::{Identity, OpenError, Options, SnapshotDamage, SnapshotFault, Store, Survey};
+use data::{Identity, OpenError, Options, RealDisk, SnapshotDamage, SnapshotFault, Store, Survey};
 use flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use raft::{ClusterId, Incarnation};
@@ -28,12 +28,12 @@ use crate::server::{Certificates, Listener, Parts, Server, fatal};
 use crate::settings::exposed;
 use crate::signals::{OnHangup, Signals};
 use crate::state::State;
-use crate::{first_admin, logging, memory, notify, port_owner};
+use crate::{first_admin, logging, memory, notify, port_owner, read_ahead};
 
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
-/// With less memory than this, in bytes, no thread reads the log. It would take 64 MiB of address space for its malloc arena, and the state is small anyway.
-const LOG_THREAD_MEMORY_MIN: u64 = 1 << 30;
+/// With less memory than this, in bytes, no threads read the files. Each would take 64 MiB of address space for its malloc arena, and the state is small anyway.
+const READING_THREADS_MEMORY_MIN: u64 = 1 << 30;
 
 /// Where a node listens, the addresses that it announces, and those of `--peer`.
 pub(crate) struct Addresses {
@@ -239,23 +239,39 @@ pub(crate) fn start(
     Ok(Started::Running { server: Box::new(server), _lock: lock })
 }
 
-/// Reads both at the same time if there is enough memory, and changes nothing.
+/// Reads the log and the snapshot at the same time if there is enough memory, and changes nothing.
 fn read_log_and_snapshot(dir: &Path, cluster_id: ClusterId, memory: Option<u64>) -> Result<(Survey, State), Failure> {
     let read_log = || data::survey(&mut open_disk(dir)?, cluster_id).map_err(|error| open_failure(dir, &error));
-    let read_snapshot = || {
-        let mut disk = open_disk(dir)?;
-        load(|each| data::load_newest_snapshot(&mut disk, cluster_id, each), LEVEL_MAX).map_err(|error| load_failure(dir, &error))
+    let read_snapshot = move |each: &mut dyn FnMut(&[u8])| {
+        let mut disk = RealDisk::open(dir).map_err(|source| OpenError::Io { file: String::new(), source })?;
+        data::load_newest_snapshot(&mut disk, cluster_id, each)
     };
-    if memory.is_some_and(|bytes| bytes < LOG_THREAD_MEMORY_MIN) {
-        return Ok((read_log()?, read_snapshot()?));
+    let failure = |error| load_failure(dir, &error);
+    if memory.is_some_and(|bytes| bytes < READING_THREADS_MEMORY_MIN) {
+        return Ok((read_log()?, load(read_snapshot, LEVEL_MAX).map_err(failure)?));
     }
     thread::scope(|scope| {
-        let log =
-            thread::Builder::new().name("log".to_owned()).spawn_scoped(scope, read_log).or_exit(Exit::Io, || "cannot start a thread")?;
+        let (sender, receiver) = read_ahead::channel();
+        let join_log = spawn(scope, "log", read_log)?;
+        let join_snapshot = spawn(scope, "snapshot", move || read_snapshot(&mut |content| sender.send(content)))?;
+        let receive = |each: &mut dyn FnMut(&[u8])| {
+            receiver.for_each(each);
+            join_snapshot()
+        };
         // This thread builds the state: the event loop would not reuse memory from the malloc arena of another.
-        let state = read_snapshot();
-        Ok((log.join().expect("a panic there has ended the process")?, state?))
+        let state = load(receive, LEVEL_MAX);
+        Ok((join_log()?, state.map_err(failure)?))
     })
+}
+
+/// Starts a thread. Returns a function that waits for its result.
+fn spawn<'a, T: Send + 'a>(
+    scope: &'a Scope<'a, '_>,
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'a,
+) -> Result<impl FnOnce() -> T, Failure> {
+    let thread = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, work).or_exit(Exit::Io, || "cannot start a thread")?;
+    Ok(|| thread.join().expect("a panic there has ended the process"))
 }
 
 /// A running node, or a request to stop that came first.
