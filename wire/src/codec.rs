@@ -150,6 +150,7 @@ impl<'a> Reader<'a> {
         Ok(&self.bytes[start..self.offset])
     }
 
+    #[inline]
     pub(crate) fn take(&mut self, what: &'static str, len: usize) -> Result<&'a [u8], DecodeError> {
         let (taken, _) = self.bytes[self.offset..].split_at_checked(len).ok_or(DecodeError::Truncated { what, offset: self.offset })?;
         self.offset += len;
@@ -163,6 +164,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Decodes a message that uses all bytes.
+#[inline(always)]
 pub(crate) fn decode<'a, T: Field<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
     let mut reader = Reader::new(bytes);
     let message = T::read(&mut reader, "type")?;
@@ -218,6 +220,7 @@ macro_rules! integers {
             #[cfg(test)]
             const TYPE_NAME: &'static str = $type_name;
 
+            #[inline]
             fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<$int, DecodeError> {
                 reader.take(what, size_of::<$int>()).map(LE::$read)
             }
@@ -238,6 +241,7 @@ integers! {
 }
 
 /// A term, an index or the id of a node.
+#[inline]
 fn below_limit<const MIN: u64>(reader: &mut Reader<'_>, what: &'static str) -> Result<u64, DecodeError> {
     let offset = reader.offset;
     let found = u64::read(reader, what)?;
@@ -250,6 +254,7 @@ macro_rules! newtypes {
             #[cfg(test)]
             const TYPE_NAME: &'static str = $type_name;
 
+            #[inline]
             fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<$name, DecodeError> {
                 $read(reader, what).map($name)
             }
@@ -315,6 +320,7 @@ impl<'a> Field<'a> for &'a [u8] {
     #[cfg(test)]
     const TYPE_NAME: &'static str = "bytes";
 
+    #[inline]
     fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let len = u32::read(reader, what)? as usize;
         reader.take(what, len)

@@ -238,6 +238,7 @@ impl<'a> Command<'a> {
     }
 
     /// Decodes a payload without copying. `Unknown`: a newer version wrote it.
+    #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Result<Command<'a>, DecodeError> {
         let mut reader = versioned(bytes)?;
         let command = Command::read(&mut reader, "command type")?;

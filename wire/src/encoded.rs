@@ -1,4 +1,6 @@
 //! A macro that defines a message together with its encoding.
+//!
+//! Decoding is inlined, here and in its callers. Otherwise each level of a nested message copies the result of the level below.
 
 /// Defines structs and enums with their encoding:
 ///
@@ -50,6 +52,7 @@ macro_rules! encoded {
                 #[cfg(test)]
                 const TYPE_NAME: &'static str = concat!("`", stringify!($name), "`");
 
+                #[inline(always)]
                 fn read(reader: &mut Reader<'a>, _: &'static str) -> Result<Self, DecodeError> {
                     Ok($name { $($field: <last!($type $(, $as)?) as Field<'a, $type>>::read(reader, stringify!($field))?,)* })
                 }
@@ -78,6 +81,7 @@ macro_rules! encoded {
                 #[cfg(test)]
                 const TYPE_NAME: &'static str = concat!("`", stringify!($name), "`");
 
+                #[inline(always)]
                 fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Self, DecodeError> {
                     let offset = reader.offset();
                     let code = reader.u8(what)?;
@@ -120,6 +124,7 @@ macro_rules! encoded {
             }
 
             impl<'a> Variants<'a> for $name $(<$life>)? {
+                #[inline(always)]
                 fn read_variant(code: u8, reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
                     let _ = &reader; // not needed if no variant has fields
                     Ok(Some(match code {

@@ -189,6 +189,7 @@ impl User {
 }
 
 /// Decodes the first record in `bytes`, and returns it with its length. `None`: it is incomplete.
+#[inline(always)]
 pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, DecodeError> {
     if bytes.len() < RECORD_HEADER_LEN {
         return Ok(None);
