@@ -98,6 +98,13 @@ impl Node {
         self.role_may_have_changed();
     }
 
+    /// A peer has accepted a connection from this node. If it has just started, it cannot serve until it hears from the leader.
+    pub fn link_opened(&mut self, purpose: Purpose) {
+        if purpose == Purpose::Control {
+            self.replica.raft.send_heartbeats();
+        }
+    }
+
     /// Messages on this link may be lost: it was closed, could not be opened, or had no room for one.
     pub fn messages_lost(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Entries {

@@ -243,7 +243,7 @@ impl Progress {
     }
 
     /// It has answered a heartbeat, so it is alive, and missing acknowledgements may be lost. Or its disk is slow: so repeat at most once per
-    /// heartbeat interval, even if reads cause more replies.
+    /// heartbeat interval or new connection, even if reads cause more replies.
     pub(crate) fn answered_heartbeat(&mut self) {
         if !core::mem::take(&mut self.repeat_due) {
             return;

@@ -54,6 +54,13 @@ impl Raft {
         }
     }
 
+    /// A leader sends heartbeats now, not with a later tick. Call it when a peer is connected again: it may not know the leader.
+    pub fn send_heartbeats(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.heartbeat_due = true;
+        }
+    }
+
     /// Part of a long append or snapshot has arrived, from `peer` or there. So its process is alive, although heartbeats and replies may wait behind
     /// the rest. This only affects timers.
     pub fn append_progress(&mut self, peer: NodeId) {

@@ -153,6 +153,7 @@ impl World {
         self.network.connection(from, to, purpose).open(to_incarnation);
         let event = self.network.peer_links(from, to)[purpose].greeted(Incarnation(to_incarnation), now);
         self.report_peer_event(from, to, event);
+        self.pass_input(from, Source::Peer, |node| node.link_opened(purpose));
         let now = self.hosts[to].clock.instant(self.now_us);
         self.network.peer_links(to, from).peer_dialled(now);
         self.serve_links(to);

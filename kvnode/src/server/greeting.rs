@@ -165,6 +165,7 @@ impl Server {
         let event = self.links.greeted(peer, purpose, answer.incarnation, now);
         self.handle_peer_event(peer, event);
         self.network.open_route(peer, purpose, key);
+        self.node.link_opened(purpose);
         Ok(ReadStatus::More)
     }
 

@@ -253,6 +253,14 @@ fn a_leader_whose_heartbeats_arrive_but_not_its_entries_steps_down() {
     assert_eq!(ticks_led(&mut cluster, slow), 1_000, "n3 receives an append, slowly");
 }
 
+#[test]
+fn a_leader_sends_heartbeats_on_request_without_a_tick() {
+    let mut cluster = settled_leader(3, start(1, &[1, 1], 2));
+    cluster.input(1, |raft| raft.send_heartbeats());
+    cluster.turn(1);
+    assert!(matches!(said(&mut cluster)[..], [(2, Message::Heartbeat { .. }), (3, Message::Heartbeat { .. })]));
+}
+
 /// For example because its disk did not really sync. The node still votes in elections, so it must get the missing entries again soon.
 #[test]
 fn a_follower_that_lost_acknowledged_entries_gets_them_again() {

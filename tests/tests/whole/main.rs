@@ -43,6 +43,7 @@ mod quorum; // without a majority no write is acknowledged; a wiped disk is refu
 mod random_kills; // random kills and pauses under load
 mod readme; // the commands of the README
 mod recipes; // the scripts of docs/recipes.md
+mod reconnected; // a restarted follower does not wait for the next heartbeat
 mod recorded; // data of earlier versions is read
 mod recover; // a surviving directory becomes a new cluster
 mod resumed; // a write of unknown outcome is settled, and takes effect at most once
