@@ -150,6 +150,7 @@ impl World {
                 report.unknown += 1;
                 // The operator may switch off a removed node that has just taken the write. A session that began at its old state may have expired.
                 if self.last_write == Some(place) && self.member_change.is_some() {
+                    report.last_writes_lost += 1;
                     self.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
                 }
             }

@@ -17,6 +17,8 @@ pub struct Report {
     pub committed: u64,
     /// Transactions that had no effect because a check did not hold.
     pub checks_failed: u64,
+    /// Last writes that ended as unknown during a change of members, and were made again.
+    pub last_writes_lost: u64,
     /// Answered reads of a key.
     pub reads: u64,
     /// Answered scans.

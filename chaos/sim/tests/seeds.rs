@@ -338,8 +338,14 @@ fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
 /// The last write goes to a removed node just before its machine is switched off, and correctly ends as unknown.
 #[test]
 fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
-    let report = run(&Plan::draw(3_039_529_538, 3, Profile::Snapshots));
-    assert!(report.effects[Effect::MemberRemoved] > 0, "the plan of this seed has changed");
+    let loses_last_write = |seed| {
+        let mut plan = Plan::calm(seed, 3);
+        (plan.faulty_us, plan.workload.bounds.sessions_max) = (1_500_000, 1);
+        plan.faults = vec![Planned { at_us: plan.faulty_us - 6_000, fault: Fault::RemoveMember { node: 1, away_us: 400_000 } }];
+        run(&plan).last_writes_lost > 0
+    };
+    // About one seed in 250 does. The search begins at one that did when this was written.
+    assert!((266..5_000).any(loses_last_write), "inconclusive");
 }
 
 /// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan of a quiet cluster.
