@@ -91,6 +91,7 @@ fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_
     let leader = cluster.leader().expect("it was just there");
     assert_eq!(cluster.status(leader).last_log_index.0, 5, "its first batch has a no-op and the announcements of all three disks");
     let (wiped, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.run_for_ms(100); // the leader syncs the batch, and its appends are lost
     cluster.crash(leader);
     cluster.crash(wiped);
     lose_nothing(&mut cluster);
@@ -98,6 +99,7 @@ fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_
     cluster.run_for_ms(5_000);
     assert_eq!((cluster.leader(), cluster.status(other).last_log_index.0), (None, 1), "n{} has forgotten its vote", wiped + 1);
     cluster.start(leader);
+    assert_eq!(cluster.status(leader).last_log_index.0, 5, "the batch has survived the crash");
     cluster.agree(b"x", 2);
     assert_eq!(cluster.status(wiped).last_log_index.0, 1);
     assert!(is_refused(&mut cluster, wiped));
