@@ -62,17 +62,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_buffer_asks_for_huge_pages() {
-        if !std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists() {
-            return eprintln!("not run: this kernel has no transparent huge pages");
-        }
+    fn the_buffer_asks_for_huge_pages_if_the_kernel_has_them() {
+        let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
         let mut buffer = WriteBuffer::default();
         buffer.fill(b"x", &[]).unwrap();
         let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap();
         let end_of = |line: &str| usize::from_str_radix(line.split_once('-')?.1.split_once(' ')?.0, 16).ok();
         let mut lines = mappings.lines().skip_while(|line| end_of(line) <= Some(buffer.blocks().as_ptr().addr()));
         let flags = lines.find(|line| line.starts_with("VmFlags:")).unwrap();
-        assert!(flags.contains(" hg"), "{flags}");
+        assert_eq!(flags.contains(" hg"), has_huge_pages, "{flags}");
     }
 
     #[test]

@@ -219,3 +219,14 @@ fn systemd_accepts_the_unit_file() {
     let ran = Ran::run(command, b"").expect_code(0);
     assert!(!ran.stderr.contains("kvnode@"), "{ran}");
 }
+
+#[test]
+fn systemd_rates_the_exposure_of_the_unit_at_most_1_1() {
+    if host::lacks("systemd-analyze", "systemd_rates_the_exposure_of_the_unit_at_most_1_1") {
+        return;
+    }
+    let unit = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/systemd/kvnode@.service");
+    let mut command = programs::command("systemd-analyze");
+    command.args(["security", "--offline=true", "--threshold=11", unit]);
+    Ran::run(command, b"").expect_code(0);
+}
