@@ -103,7 +103,10 @@ impl Keyspace {
     }
 
     pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
-        self.map.prefetch(keys);
+        // Keys after the last have no records to load.
+        if !keys.iter().all(|key| self.map.ends_before(key)) {
+            self.map.prefetch(keys);
+        }
     }
 
     fn value(&self, Slot { value, version, modified, lease, .. }: Slot<&[u8]>, now_ms: u64) -> Value {
@@ -195,7 +198,7 @@ impl Keyspace {
     pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
         let KeyImage { key, value, version, modified } = *image;
         let slot = Slot { value, checksum: crc32c(value), version, modified, lease };
-        let is_valid = lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.push(key, &slot);
+        let is_valid = lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.try_push(key, &slot);
         if is_valid {
             self.leases.moved(key, None, lease);
             self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums(key), &slot, value.len()));

@@ -1,6 +1,6 @@
 //! The ordered map of keys: wide leaves, found by their separators.
 //!
-//! A full leaf is split and an empty one is removed. Leaves are never merged: each has only the memory that its records need.
+//! A full leaf is split and an empty one is removed. Leaves are never merged: each but the last has only the memory that its records need.
 
 use std::ops::Bound::{self, Excluded, Included};
 
@@ -48,6 +48,11 @@ impl Map {
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
     pub(crate) fn write<'v>(&mut self, key: &[u8], change: impl FnOnce(Option<Slot<&[u8]>>) -> Slot<NewValue<'v>>) -> Slot<NewValue<'v>> {
+        if self.ends_before(key) {
+            let slot = change(None);
+            self.push(key, &slot.with(slot.value.added));
+            return slot;
+        }
         let mut range = self.leaves.find(key);
         let leaf = self.leaves.value(range);
         let mut search = leaf.search(key);
@@ -64,13 +69,25 @@ impl Map {
         slot
     }
 
+    /// Whether the key is greater than all keys of the map.
+    pub(crate) fn ends_before(&self, key: &[u8]) -> bool {
+        let leaf = self.leaves.value(self.leaves.last());
+        self.count == 0 || leaf.key(leaf.count() - 1) < key // only the first leaf can be empty
+    }
+
     /// Adds a key to a map that is being loaded. Returns false unless it is greater than all others.
-    pub(crate) fn push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
+    pub(crate) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
+        let is_in_order = self.ends_before(key);
+        if is_in_order {
+            self.push(key, slot);
+        }
+        is_in_order
+    }
+
+    /// Adds a key that is greater than all others. This needs no search, and usually allocates a leaf only once.
+    fn push(&mut self, key: &[u8], slot: &Slot<&[u8]>) {
         let range = self.leaves.last();
         let leaf = self.leaves.value_mut(range);
-        if leaf.count() > 0 && key <= leaf.key(leaf.count() - 1) {
-            return false;
-        }
         if !leaf.try_push(key, slot) {
             let mut next = leaf.begin_next();
             assert!(next.try_push(key, slot), "an empty leaf takes any record");
@@ -78,7 +95,6 @@ impl Map {
             self.leaves.insert_after(range, separator, next);
         }
         self.count += 1;
-        true
     }
 
     /// Removes a key, after `before` has seen its slot. Returns whether it existed.
@@ -170,6 +186,7 @@ mod tests {
     use wire::LeaseId;
 
     use super::*;
+    use crate::state::keyspace::KEY_BYTES;
     use crate::state::leaf::LEAF_LEN_MAX;
 
     fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
@@ -206,6 +223,7 @@ mod tests {
                     model.insert(key, new.with([kept, &added].concat()));
                 }
                 assert_eq!((map.count(), map.get(&from)), (model.len(), model.get(&from).map(Map::borrow_value)));
+                assert_eq!(map.ends_before(&from), model.keys().all(|key| *key < from));
                 assert_eq!(map.get_many(&[&from, &[255; 4], &from]), [map.get(&from), None, map.get(&from)]);
                 let mut first_keys = map.leaves.values_from(RangeId::default()).skip(1).map(|leaf| leaf.key(0));
                 assert!(first_keys.all(|key| map.leaves.separator(map.leaves.find(key)).len() <= key.len()));
@@ -222,7 +240,7 @@ mod tests {
         fn a_loaded_map_has_its_keys_and_little_spare_memory(lens in btree_map(keys(), lens(), 0..100)) {
             let (mut map, bytes) = (Map::default(), vec![1; 70_000]);
             let slot_of = |len: usize| Slot { lease: (len % 2 == 1).then(|| LeaseId::granted_at(Index(1))), ..slot(&[]).with(&bytes[..len]) };
-            assert!(lens.iter().all(|(key, len)| map.push(key, &slot_of(*len))));
+            assert!(lens.iter().all(|(key, len)| map.try_push(key, &slot_of(*len))));
             assert!(lens.iter().all(|(key, len)| map.get(key) == Some(slot_of(*len))));
             assert!(map.iter_from(Unbounded).map(|(key, _)| key).eq(lens.keys()));
             let needed: usize = lens.iter().map(|(key, len)| 2 * key.len() + len + 110).sum();
@@ -246,10 +264,20 @@ mod tests {
     }
 
     #[test]
+    fn ascending_keys_leave_spare_memory_only_in_the_last_leaf() {
+        let (mut map, mut needed) = (Map::default(), 0);
+        for (key, len) in (0..=u8::MAX).zip([LEAF_LEN_MAX, 1].into_iter().cycle()) {
+            map.write(&[key], |_| slot(&[0; LEAF_LEN_MAX][..len]));
+            needed += len + usize::try_from(KEY_BYTES).unwrap();
+        }
+        assert!(map.allocated_len() < needed + 2 * LEAF_LEN_MAX, "{} bytes for {needed}", map.allocated_len());
+    }
+
+    #[test]
     fn a_map_is_loaded_only_in_order_and_freed_in_slices() {
         let mut map = Map::default();
         for key in 1..=100 {
-            assert_eq!([key, key, key - 1].map(|key| map.push(&[key], &slot(&[]).with(&[0; 3000]))), [true, false, false]);
+            assert_eq!([key, key, key - 1].map(|key| map.try_push(&[key], &slot(&[]).with(&[0; 3000]))), [true, false, false]);
         }
         assert_eq!((map.drop_some(60), map.count(), map.drop_some(60)), (true, 40, false));
     }
