@@ -191,18 +191,7 @@ impl User {
 /// Decodes the first record in `bytes`, and returns it with its length. `None`: it is incomplete.
 #[inline(always)]
 pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, DecodeError> {
-    if bytes.len() < RECORD_HEADER_LEN {
-        return Ok(None);
-    }
-    let mut header = Reader::new(bytes);
-    let (code, len) = (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
-    if !(1..=7).contains(&code) {
-        return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
-    }
-    if len > RECORD_LEN_MAX {
-        return Err(DecodeError::TooLong { what: "record length", offset: 1, found: len, max: RECORD_LEN_MAX });
-    }
-    let Some(body) = header.rest().get(..len) else { return Ok(None) };
+    let Some((code, body)) = type_and_body(bytes)? else { return Ok(None) };
     let record = match code {
         1 => match body.split_first() {
             Some((&IMAGE_VERSION, head)) => Record::Head(decode_start(head)?),
@@ -219,7 +208,33 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             Record::Key(Some(LeaseId::read(&mut reader, "lease")?), KeyImage::read(&mut reader, "key")?)
         }
     };
-    Ok(Some((record, RECORD_HEADER_LEN + len)))
+    Ok(Some((record, RECORD_HEADER_LEN + body.len())))
+}
+
+/// A fast path for the most common record, a key without a lease: it avoids moving a large [`Record`].
+///
+/// Returns `None` for any other bytes, also incomplete or invalid ones. Pass those to [`decode_record`].
+#[inline(always)]
+pub fn decode_unleased_key(bytes: &[u8]) -> Option<(KeyImage<'_>, usize)> {
+    let Ok(Some((3, body))) = type_and_body(bytes) else { return None };
+    Some((decode(body).ok()?, RECORD_HEADER_LEN + body.len()))
+}
+
+/// Splits the first record. `None`: it is incomplete.
+#[inline(always)]
+fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
+    if bytes.len() < RECORD_HEADER_LEN {
+        return Ok(None);
+    }
+    let mut header = Reader::new(bytes);
+    let (code, len) = (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
+    if !(1..=7).contains(&code) {
+        return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
+    }
+    if len > RECORD_LEN_MAX {
+        return Err(DecodeError::TooLong { what: "record length", offset: 1, found: len, max: RECORD_LEN_MAX });
+    }
+    Ok(header.rest().get(..len).map(|body| (code, body)))
 }
 
 /// The members with their announcements. An announcement has no node id here, and the address for peers only if it differs from the member's.
@@ -399,6 +414,20 @@ mod tests {
             at += len;
         }
         assert_eq!(found, [Record::Head(head()), Record::Session(session()), Record::Lease(LEASE), Record::Key(Some(LEASE.id), KEY)]);
+    }
+
+    #[test]
+    fn the_fast_path_for_keys_agrees_with_the_general_one_after_any_cut_or_changed_byte() {
+        let mut bytes = Vec::new();
+        KEY.encode(None, &mut bytes);
+        assert_eq!(decode_unleased_key(&bytes), Some((KEY, bytes.len())));
+        for (at, byte) in (0..bytes.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            let changed = [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
+            for bytes in [&changed[..at], &changed] {
+                let expected = if let Ok(Some((Record::Key(None, key), len))) = decode_record(bytes) { Some((key, len)) } else { None };
+                assert_eq!(decode_unleased_key(bytes), expected, "{bytes:?}");
+            }
+        }
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! Nodes that have applied the same entries produce the same content: users by name, sessions and leases by id, locks by name, keys in byte order, and nothing specific to a node.
 
 use data::SnapshotMeta;
-use wire::User;
-use wire::image::{ImageHead, KeyImage, Record, decode_record};
+use wire::image::{ImageHead, KeyImage, Record, decode_record, decode_unleased_key};
+use wire::{LeaseId, User};
 
 use super::State;
 use super::keyspace::Keyspace;
@@ -154,7 +154,12 @@ impl Loading {
         let mut bytes = std::mem::take(&mut self.partial);
         bytes.extend_from_slice(content);
         let mut at = 0;
-        while let Some((record, len)) = decode_record(&bytes[at..])? {
+        loop {
+            while let Some((image, len)) = decode_unleased_key(&bytes[at..]) {
+                self.key(&image, None)?;
+                at += len;
+            }
+            let Some((record, len)) = decode_record(&bytes[at..])? else { break };
             self.record(record)?;
             at += len;
         }
@@ -189,9 +194,14 @@ impl Loading {
                 leases.joined(claim.lease);
                 Ok(())
             }
-            (Record::Key(lease, image), Some(_)) => self.keyspace.restore(&image, lease).then_some(()).ok_or(ImageError::Order),
+            (Record::Key(lease, image), _) => self.key(&image, lease),
             _ => Err(ImageError::Order),
         }
+    }
+
+    #[inline(always)]
+    fn key(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> Result<(), ImageError> {
+        if self.head.is_some() && self.keyspace.restore(image, lease) { Ok(()) } else { Err(ImageError::Order) }
     }
 
     /// All content was added: returns the state at `position`.
@@ -377,6 +387,14 @@ mod tests {
         let written = image.keyspace.apply(Index(9999), 0, &again);
         assert_eq!(written, state.keyspace.apply(Index(9999), 0, &again));
         assert!(written.version > 3, "{written:?}");
+    }
+
+    #[test]
+    fn a_key_before_the_head_or_after_a_greater_key_is_refused() {
+        let (content, mut key) = (state().take(1 << 20, |_| {}), Vec::new());
+        KeyImage { key: b"a", value: b"v", version: 1, modified: Index(1) }.encode(None, &mut key);
+        assert_eq!(load(&key, 64).err(), Some(ImageError::Order));
+        assert_eq!(load(&[content, key].concat(), 64).err(), Some(ImageError::Order));
     }
 
     #[test]

@@ -195,6 +195,7 @@ impl Keyspace {
     }
 
     /// Adds a key from a snapshot. Returns false if it is out of order, or if its lease does not exist.
+    #[inline(always)]
     pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
         let KeyImage { key, value, version, modified } = *image;
         let slot = Slot { value, checksum: crc32c(value), version, modified, lease };
@@ -427,8 +428,8 @@ fn key_sums(key: &[u8]) -> [u64; 2] {
 
 fn slot_digest<V>([key_sum, key_len]: [u64; 2], slot: &Slot<V>, value_len: usize) -> u64 {
     let (sums, lens) = (key_sum | u64::from(slot.checksum), key_len | value_len as u64);
-    let lease = slot.lease.map(|lease| lease.0.get());
-    [lens, slot.version, slot.modified.0].into_iter().chain(lease).fold(mix(sums), |digest, part| mix(digest ^ part))
+    let digest = [lens, slot.version, slot.modified.0].into_iter().fold(mix(sums), |digest, part| mix(digest ^ part));
+    slot.lease.map_or(digest, |lease| mix(digest ^ lease.0.get()))
 }
 
 #[cfg(test)]

@@ -77,6 +77,7 @@ impl Leaf {
         self.find(key).ok_or_else(|| self.places.partition_point(|place| self.key_at(*place) < key))
     }
 
+    #[inline(always)]
     pub(super) fn key(&self, number: usize) -> &[u8] {
         self.key_at(self.places[number])
     }
@@ -115,6 +116,7 @@ impl Leaf {
     }
 
     /// Adds a record after all others. Returns false, and changes nothing, if the leaf would be too long.
+    #[inline(always)]
     pub(super) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
         let (offset, key_offset) = (self.records.len(), key_offset(slot.lease.is_some()));
         if offset > 0 && offset + key_offset + key.len() + slot.value.len() > LEAF_LEN_MAX {

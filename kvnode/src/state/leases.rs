@@ -130,6 +130,7 @@ impl Leases {
     }
 
     /// The key belongs to another lease now. If that leaves a lease of its own without keys, it is removed.
+    #[inline(always)]
     pub(crate) fn moved(&mut self, key: &[u8], before: Option<LeaseId>, now: Option<LeaseId>) {
         if before == now {
             return;

@@ -70,12 +70,14 @@ impl Map {
     }
 
     /// Whether the key is greater than all keys of the map.
+    #[inline(always)]
     pub(crate) fn ends_before(&self, key: &[u8]) -> bool {
         let leaf = self.leaves.value(self.leaves.last());
         self.count == 0 || leaf.key(leaf.count() - 1) < key // only the first leaf can be empty
     }
 
     /// Adds a key to a map that is being loaded. Returns false unless it is greater than all others.
+    #[inline(always)]
     pub(crate) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
         let is_in_order = self.ends_before(key);
         if is_in_order {
@@ -85,6 +87,7 @@ impl Map {
     }
 
     /// Adds a key that is greater than all others. This needs no search, and usually allocates a leaf only once.
+    #[inline(always)]
     fn push(&mut self, key: &[u8], slot: &Slot<&[u8]>) {
         let range = self.leaves.last();
         let leaf = self.leaves.value_mut(range);
