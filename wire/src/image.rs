@@ -213,14 +213,14 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
 
 /// A fast path for the most common record, a key without a lease: it avoids moving a large [`Record`].
 ///
-/// Returns `None` for any other bytes, also incomplete or invalid ones. Pass those to [`decode_record`].
+/// Returns `None` for any other bytes, including incomplete or invalid ones. Pass those to [`decode_record`].
 #[inline(always)]
 pub fn decode_unleased_key(bytes: &[u8]) -> Option<(KeyImage<'_>, usize)> {
     let Ok(Some((3, body))) = type_and_body(bytes) else { return None };
     Some((decode(body).ok()?, RECORD_HEADER_LEN + body.len()))
 }
 
-/// Splits the first record. `None`: it is incomplete.
+/// Returns the type and body of the first record. `None`: it is incomplete.
 #[inline(always)]
 fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     if bytes.len() < RECORD_HEADER_LEN {

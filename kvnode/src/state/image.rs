@@ -155,8 +155,9 @@ impl Loading {
         bytes.extend_from_slice(content);
         let mut at = 0;
         loop {
+            // This loop is much of the time of a start, so the functions that it calls are inlined.
             while let Some((image, len)) = decode_unleased_key(&bytes[at..]) {
-                self.key(&image, None)?;
+                self.add_key(&image, None)?;
                 at += len;
             }
             let Some((record, len)) = decode_record(&bytes[at..])? else { break };
@@ -194,13 +195,13 @@ impl Loading {
                 leases.joined(claim.lease);
                 Ok(())
             }
-            (Record::Key(lease, image), _) => self.key(&image, lease),
+            (Record::Key(lease, image), _) => self.add_key(&image, lease),
             _ => Err(ImageError::Order),
         }
     }
 
     #[inline(always)]
-    fn key(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> Result<(), ImageError> {
+    fn add_key(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> Result<(), ImageError> {
         if self.head.is_some() && self.keyspace.restore(image, lease) { Ok(()) } else { Err(ImageError::Order) }
     }
 

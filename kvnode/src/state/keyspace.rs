@@ -103,7 +103,7 @@ impl Keyspace {
     }
 
     pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
-        // Keys after the last have no records to load.
+        // A key greater than all others has no record to prefetch.
         if !keys.iter().all(|key| self.map.ends_before(key)) {
             self.map.prefetch(keys);
         }

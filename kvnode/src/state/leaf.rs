@@ -119,9 +119,11 @@ impl Leaf {
     #[inline(always)]
     pub(super) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
         let (offset, key_offset) = (self.records.len(), key_offset(slot.lease.is_some()));
-        if offset > 0 && offset + key_offset + key.len() + slot.value.len() > LEAF_LEN_MAX {
+        let total = offset + key_offset + key.len() + slot.value.len();
+        if offset > 0 && total > LEAF_LEN_MAX {
             return false;
         }
+        self.reserve_total(total);
         self.places.push(Place { key_hash: key_hash(key), offset: to_u16(offset) });
         self.records.extend_from_slice(&header(key, slot)[..key_offset]);
         self.records.extend_from_slice(key);
@@ -170,10 +172,7 @@ impl Leaf {
             return;
         }
         let total = old_total - old.len() + len;
-        if self.records.capacity() < total {
-            // By default the capacity would double, and much of the memory would be empty.
-            self.records.reserve_exact((total - old_total).max(old_total / 8));
-        }
+        self.reserve_total(total);
         self.records.resize(total.max(old_total), 0);
         self.records.copy_within(old.end..old_total, old.start + len);
         self.records.truncate(total);
@@ -182,6 +181,14 @@ impl Leaf {
         }
         for place in &mut self.places[number + 1..] {
             place.offset = to_u16(usize::from(place.offset) + len - old.len());
+        }
+    }
+
+    /// Makes room for `total` bytes of records. By default the capacity would double, and much of the memory would be empty.
+    #[inline(always)]
+    fn reserve_total(&mut self, total: usize) {
+        if self.records.capacity() < total {
+            self.records.reserve_exact((total - self.records.len()).max(self.records.len() / 8));
         }
     }
 

@@ -73,7 +73,7 @@ impl Map {
     #[inline(always)]
     pub(crate) fn ends_before(&self, key: &[u8]) -> bool {
         let leaf = self.leaves.value(self.leaves.last());
-        self.count == 0 || leaf.key(leaf.count() - 1) < key // only the first leaf can be empty
+        self.count == 0 || leaf.key(leaf.count() - 1) < key // the last leaf is empty only if the map is
     }
 
     /// Adds a key to a map that is being loaded. Returns false unless it is greater than all others.
@@ -86,7 +86,7 @@ impl Map {
         is_in_order
     }
 
-    /// Adds a key that is greater than all others. This needs no search, and usually allocates a leaf only once.
+    /// Adds a key that is greater than all others. This needs no search. If records have equal lengths, a leaf is allocated only once.
     #[inline(always)]
     fn push(&mut self, key: &[u8], slot: &Slot<&[u8]>) {
         let range = self.leaves.last();
@@ -189,7 +189,6 @@ mod tests {
     use wire::LeaseId;
 
     use super::*;
-    use crate::state::keyspace::KEY_BYTES;
     use crate::state::leaf::LEAF_LEN_MAX;
 
     fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
@@ -271,9 +270,24 @@ mod tests {
         let (mut map, mut needed) = (Map::default(), 0);
         for (key, len) in (0..=u8::MAX).zip([LEAF_LEN_MAX, 1].into_iter().cycle()) {
             map.write(&[key], |_| slot(&[0; LEAF_LEN_MAX][..len]));
-            needed += len + usize::try_from(KEY_BYTES).unwrap();
+            needed += len + 200;
         }
         assert!(map.allocated_len() < needed + 2 * LEAF_LEN_MAX, "{} bytes for {needed}", map.allocated_len());
+    }
+
+    #[test]
+    fn a_short_queue_of_ascending_keys_is_not_allocated_again_and_again() {
+        let (mut map, mut lens) = (Map::default(), Vec::new());
+        for key in 0..100 {
+            map.write(&[key], |_| slot(&[0; 100]));
+            if key >= 30 {
+                lens.push(map.allocated_len());
+                assert!(map.remove(&[key - 30], |_| {}));
+                lens.push(map.allocated_len());
+            }
+        }
+        lens.dedup();
+        assert_eq!(lens.len(), 1, "{lens:?}");
     }
 
     #[test]
