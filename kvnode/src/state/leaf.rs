@@ -134,7 +134,8 @@ impl Leaf {
     /// Frees the spare memory of this full leaf. Returns an empty one with room for the same records, since the next are often alike.
     pub(super) fn begin_next(&mut self) -> Leaf {
         self.shrink_to_fit();
-        Leaf { places: Vec::with_capacity(self.count()), records: Vec::with_capacity(self.records.len().min(LEAF_LEN_MAX)) }
+        let len = if self.count() > 1 { self.records.len() } else { 0 }; // a single record gets its exact length when it is added
+        Leaf { places: Vec::with_capacity(self.count()), records: Vec::with_capacity(len) }
     }
 
     pub(super) fn remove(&mut self, number: usize) {
