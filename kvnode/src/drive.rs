@@ -10,7 +10,7 @@ use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
-use crate::limits::{BACKGROUND_BATCH_LEN_MIN, PREFETCHED_ENTRIES_MAX, UPDATE_FOLLOWERS_AFTER_US};
+use crate::limits::{BACKGROUND_BATCH_LEN_MIN, BACKGROUND_ENTRIES_MIN, PREFETCHED_ENTRIES_MAX, UPDATE_FOLLOWERS_AFTER_US};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
@@ -55,7 +55,7 @@ impl Node {
             outbox.flush();
             self.replica.saving(save.entries.len() as u64);
             self.counters.batches.add(save.entries.len() as u64);
-            if self.replica.store.save_with(save, self.save_mode())? == SaveStatus::Synced {
+            if self.replica.store.save_with(save, self.save_mode(save.entries.len()))? == SaveStatus::Synced {
                 synced_us = self.replica.store.last_sync_us();
                 self.counters.blocking_syncs_us += synced_us;
                 self.saved(save.token);
@@ -143,10 +143,14 @@ impl Node {
         Ok(())
     }
 
-    /// A save runs in the background if there is work for that time: entries that are ready to be applied, or a large batch that soon will be.
-    fn save_mode(&self) -> SaveMode {
+    /// A save runs in the background if there is work for that time: entries that are ready to be applied, a large batch that soon will be, or new
+    /// entries that a busy leader can send to its followers.
+    fn save_mode(&self, entry_count: usize) -> SaveMode {
         if self.replica.store.trim_is_late() {
             return SaveMode::Blocking; // then every turn can free a file
+        }
+        if entry_count >= BACKGROUND_ENTRIES_MIN && self.replica.raft.is_leader() && !self.replica.is_sole_voter() {
+            return SaveMode::Background;
         }
         let is_large = self.replica.store.last_batch_len() >= BACKGROUND_BATCH_LEN_MIN;
         let due_index = if is_large { self.replica.raft.log().stable_index() } else { self.apply_until };

@@ -64,7 +64,7 @@ fn entries_that_are_ready_to_be_applied_do_not_wait_for_the_next_save() {
     let (mut follower, mut outbox) = saving_follower();
     follower.disk.finish_sync();
     follower.node.poll_save(&mut outbox).unwrap();
-    assert_eq!(follower.node.save_mode(), SaveMode::Background);
+    assert_eq!(follower.node.save_mode(1), SaveMode::Background);
 }
 
 #[test]
@@ -73,8 +73,15 @@ fn a_save_runs_in_the_background_after_a_large_batch_but_not_after_a_small_one()
         let mut follower = Member::new();
         receive(&mut follower, count);
         follower.drive();
-        assert_eq!(follower.node.save_mode(), mode);
+        assert_eq!(follower.node.save_mode(1), mode);
     }
+}
+
+#[test]
+fn many_entries_cause_a_background_save_only_on_a_leader() {
+    let modes = |member: Member| [BACKGROUND_ENTRIES_MIN - 1, BACKGROUND_ENTRIES_MIN].map(|count| member.node.save_mode(count));
+    assert_eq!(modes(Member::leader()), [SaveMode::Blocking, SaveMode::Background]);
+    assert_eq!(modes(Member::new()), [SaveMode::Blocking; 2]);
 }
 
 #[test]
@@ -104,5 +111,5 @@ fn old_files_are_freed_between_background_saves_and_saves_block_if_that_is_too_s
     assert!(!follower.disk.files().contains(&first_snapshot));
     follower.disk.finish_sync();
     follower.node.poll_save(&mut outbox).unwrap();
-    assert_eq!(follower.node.save_mode(), SaveMode::Blocking);
+    assert_eq!(follower.node.save_mode(1), SaveMode::Blocking);
 }
