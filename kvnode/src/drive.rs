@@ -10,7 +10,7 @@ use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
-use crate::limits::{BACKGROUND_BATCH_LEN_MIN, BACKGROUND_ENTRIES_MIN, PREFETCHED_ENTRIES_MAX, UPDATE_FOLLOWERS_AFTER_US};
+use crate::limits::{BACKGROUND_BATCH_LEN_MIN, BACKGROUND_ENTRIES_MIN, PREFETCHED_ENTRIES_MAX};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
@@ -67,6 +67,7 @@ impl Node {
             outbox.flush(); // the leader need not wait while this node applies entries
         }
         // 4. Committed and saved entries are applied in log order; then clients get their replies.
+        self.replica.schedule_follower_update();
         let first = self.state.last_applied().index.next();
         while self.state.last_applied().index < self.apply_until {
             let index = self.state.last_applied().index.next();
@@ -207,10 +208,6 @@ impl Node {
         let is_removed = led && !raft.is_leader();
         if raft.is_leader() {
             self.requests.staleness.heard(raft.commit_index(), self.replica.clock.now_us);
-            if self.replica.committed < raft.commit_index() {
-                self.replica.committed = raft.commit_index();
-                self.replica.update_followers_at_us = Some(self.replica.clock.now_us + UPDATE_FOLLOWERS_AFTER_US);
-            }
         }
         // A new leader knows all committed entries only once one of its own term is committed.
         if applied.term == raft.term() {

@@ -60,7 +60,7 @@ pub(crate) struct Replica {
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
     /// The commit index that this leader has last seen, and when to update the others.
-    pub(crate) committed: Index,
+    committed: Index,
     pub(crate) update_followers_at_us: Option<u64>,
     /// At least one tick has passed since the last `maintain`.
     ticked: bool,
@@ -147,6 +147,14 @@ impl Replica {
         self.clock.read(now_us);
         if self.update_followers_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
             self.raft.update_followers();
+        }
+    }
+
+    /// After a new commit, a leader restarts the timer that tells its followers. Call it before the entries are applied: that may take many turns.
+    pub(crate) fn schedule_follower_update(&mut self) {
+        if self.raft.is_leader() && self.committed < self.raft.commit_index() {
+            self.committed = self.raft.commit_index();
+            self.update_followers_at_us = Some(self.clock.now_us + limits::UPDATE_FOLLOWERS_AFTER_US);
         }
     }
 

@@ -140,8 +140,11 @@ impl Raft {
         }
         let heartbeat_due = leader.heartbeat_due;
         leader.deferral.tick();
-        // The next append tells followers of a new commit index. If there was none for a tick, a heartbeat does.
-        self.tell_commit_index();
+        // The next append tells followers of a new commit index. If there was none for a tick, a heartbeat does, once the entries are applied.
+        // Until then their clients have no replies, so the next append is still to come.
+        if self.applied_index() == self.commit_index {
+            self.tell_commit_index();
+        }
         self.tick_transfer(heartbeat_due);
     }
 

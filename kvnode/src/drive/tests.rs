@@ -2,11 +2,11 @@
 
 use data::FakeDisk;
 use raft::{AppendOutcome, EntryKind, NodeId, Term};
-use wire::Reply;
+use wire::{CallId, Op, Reply, SessionId};
 
 use super::*;
-use crate::ClientId;
 use crate::fixture::{Member, append, entry};
+use crate::{Bounds, ClientId};
 
 /// Records each acknowledged index, and whether a sync was running at that moment.
 struct Acknowledgements {
@@ -112,4 +112,24 @@ fn old_files_are_freed_between_background_saves_and_saves_block_if_that_is_too_s
     follower.disk.finish_sync();
     follower.node.poll_save(&mut outbox).unwrap();
     assert_eq!(follower.node.save_mode(1), SaveMode::Blocking);
+}
+
+#[test]
+fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
+    let Member { mut node, disk, .. } = Member::leader();
+    let mut outbox = Acknowledgements { disk, sent: Vec::new() };
+    node.state = node.state.bounded(Bounds { deleted_keys_max: 1, ..Bounds::default() });
+    for (seq, op) in (1..).zip([Op::Put { key: b"k", value: b"" }, Op::DeletePrefix { prefix: b"k" }]) {
+        let mut command = Vec::new();
+        wire::encode_write(&CallId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: 1 }, &op, &mut command);
+        node.replica.append(&command).unwrap();
+    }
+    node.drive(&mut outbox).unwrap();
+    node.replica.update_followers_at_us = None;
+
+    let outcome = AppendOutcome::Accepted { match_index: node.raft().log().last_index() };
+    node.peer_message(NodeId(2), Message::AppendReply { term: node.raft().term(), outcome }, &[]).unwrap();
+    node.drive(&mut outbox).unwrap();
+    assert!(node.state.is_partial());
+    assert!(node.replica.update_followers_at_us.is_some());
 }

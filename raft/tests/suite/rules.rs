@@ -459,3 +459,33 @@ fn a_sole_voter_counts_its_vote_only_after_its_save() {
     cluster.finish_save(1);
     assert_eq!((cluster.raft(1).term(), cluster.raft(1).role()), (Term(2), RoleName::Leader));
 }
+
+/// Node 1 has committed entry 2 with node 2, and has not applied it. A heartbeat is due in three ticks.
+fn just_committed() -> Cluster {
+    let configs = (1..=3).map(|id| (Config { heartbeat_ticks: 3, ..config(id, id) }, Start::default()));
+    let mut cluster = Cluster::build(3, configs.collect());
+    cluster.elect(1);
+    cluster.beat(1);
+    cluster.propose(1).unwrap();
+    cluster.turn(1);
+    cluster.queue.clear();
+    cluster.input(1, |raft| raft.step(NodeId(2), accepted(1, 2)));
+    cluster
+}
+
+#[test]
+fn an_update_announces_a_commit_that_is_not_applied_yet() {
+    let mut cluster = just_committed();
+    cluster.input(1, Raft::update_followers);
+    cluster.tick(1, 1);
+    assert_eq!(said(&mut cluster), [(2, heartbeat(1, 2))]);
+}
+
+#[test]
+fn a_tick_announces_a_commit_only_once_it_is_applied() {
+    let mut cluster = just_committed();
+    cluster.tick(1, 1);
+    assert_eq!((cluster.commit(1), said(&mut cluster)), (2, vec![]));
+    cluster.tick(1, 1);
+    assert_eq!(said(&mut cluster), [(2, heartbeat(1, 2))]);
+}
