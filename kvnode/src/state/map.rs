@@ -267,8 +267,10 @@ mod tests {
 
     #[test]
     fn ascending_keys_leave_spare_memory_only_in_the_last_leaf() {
+        // The third value begins a leaf with room for the first two, and stays alone in it.
+        let lens = [LEAF_LEN_MAX / 2 - 50, LEAF_LEN_MAX / 2 - 50, 100, LEAF_LEN_MAX];
         let (mut map, mut needed) = (Map::default(), 0);
-        for (key, len) in (0..=u8::MAX).zip([LEAF_LEN_MAX, 1].into_iter().cycle()) {
+        for (key, len) in (0..=u8::MAX).zip(lens.into_iter().cycle()) {
             map.write(&[key], |_| slot(&[0; LEAF_LEN_MAX][..len]));
             needed += len + 200;
         }
@@ -277,12 +279,13 @@ mod tests {
 
     #[test]
     fn a_short_queue_of_ascending_keys_is_not_allocated_again_and_again() {
+        const QUEUE_LEN: u8 = 20; // well below a power of two, so that a doubled capacity would shrink again
         let (mut map, mut lens) = (Map::default(), Vec::new());
         for key in 0..100 {
             map.write(&[key], |_| slot(&[0; 100]));
-            if key >= 30 {
+            if key >= QUEUE_LEN {
                 lens.push(map.allocated_len());
-                assert!(map.remove(&[key - 30], |_| {}));
+                assert!(map.remove(&[key - QUEUE_LEN], |_| {}));
                 lens.push(map.allocated_len());
             }
         }
