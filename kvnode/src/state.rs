@@ -15,6 +15,7 @@ mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
 mod prefetch; // loads memory before it is needed
 mod separators; // finds the leaf of a key
+mod session_map; // finds a session by its id
 pub(crate) mod sessions; // makes a repeated call run only once
 mod slot; // the value, version and lease of a key
 mod sorted_keys; // a list of keys that is quick to search

@@ -16,11 +16,12 @@ use wire::limits::SESSION_WINDOW;
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
+use crate::state::session_map::SessionMap;
 use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 
 #[derive(Default)]
 pub(crate) struct Sessions {
-    table: BTreeMap<SessionId, Session>,
+    table: SessionMap<Session>,
     /// Every session, with index and cluster time of some call of it. A call changes nothing here: only an eviction needs the exact order, and
     /// `evict_longest_idle` restores it. Cluster time never falls, so all nodes evict the same sessions. At most one session is active at each index.
     by_activity: BTreeMap<Index, (u64, SessionId)>,
@@ -163,7 +164,7 @@ impl Sessions {
     /// Adds a session from a snapshot. Returns false if it exists already, or another one was active at the same index.
     pub(crate) fn restore(&mut self, image: SessionImage) -> bool {
         let SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies } = image;
-        let is_new = !self.table.contains_key(&id) && !self.by_activity.contains_key(&last_active_index);
+        let is_new = self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);
         if is_new {
             let seq_max = replies.iter().map(|(seq, _)| *seq).max().unwrap_or(0);
             self.insert(id, Session { last_active_index, last_active_ms, first_unanswered, replies, seq_max });
@@ -224,7 +225,7 @@ impl Sessions {
     fn insert(&mut self, id: SessionId, session: Session) -> &mut Session {
         self.digest = self.digest.wrapping_add(session_digest(id, &session));
         self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
-        self.table.entry(id).insert_entry(session).into_mut()
+        self.table.insert(id, session)
     }
 
     fn evict_idle(&mut self, time_ms: u64) {
@@ -239,7 +240,7 @@ impl Sessions {
     /// Evicts the first session of `by_activity`. If that has been active since, moves it to its place instead, and returns false.
     fn evict_longest_idle(&mut self) -> bool {
         let (last_active_index, (_, id)) = self.by_activity.pop_first().expect("there are sessions");
-        let session = &self.table[&id];
+        let session = self.table.get(&id).expect("both maps hold the same sessions");
         if last_active_index < session.last_active_index {
             self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
             return false;
