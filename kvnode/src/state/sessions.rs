@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use byteorder::{ByteOrder, LE};
 use raft::{CoverageMarks, Index};
+use smallvec::SmallVec;
 use wire::client::Written;
 use wire::command::{CallId, SessionId};
 use wire::image::SessionImage;
@@ -38,8 +39,8 @@ struct Session {
     last_active_index: Index,
     last_active_ms: u64,
     first_unanswered: u64,
-    /// By sequence number. They are small and never contain values.
-    replies: Vec<(u64, Written)>,
+    /// By sequence number. They are small and never contain values. Most sessions have one, which needs no allocation.
+    replies: SmallVec<[(u64, Written); 1]>,
     /// The highest number of a reply so far. A call with a higher one is new, and needs no search.
     seq_max: u64,
 }
@@ -55,9 +56,6 @@ impl Session {
 
     fn keep(&mut self, call: &CallId, written: Option<Written>) {
         let Some(written) = written else { return };
-        if self.replies.is_empty() {
-            self.replies.reserve_exact(1); // most sessions write once; the default capacity of four would make the table half as large again
-        }
         self.replies.push((call.seq, written));
         self.seq_max = self.seq_max.max(call.seq);
     }
@@ -76,7 +74,7 @@ impl HeapSize for SessionId {
 
 impl HeapSize for Session {
     fn bytes(&self) -> usize {
-        self.replies.len() * size_of::<(u64, Written)>()
+        self.replies.capacity() * size_of::<(u64, Written)>()
     }
 }
 
@@ -167,7 +165,10 @@ impl Sessions {
         let is_new = self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);
         if is_new {
             let seq_max = replies.iter().map(|(seq, _)| *seq).max().unwrap_or(0);
-            self.insert(id, Session { last_active_index, last_active_ms, first_unanswered, replies, seq_max });
+            self.insert(
+                id,
+                Session { last_active_index, last_active_ms, first_unanswered, replies: SmallVec::from_slice(&replies), seq_max },
+            );
         }
         is_new
     }
@@ -184,7 +185,7 @@ impl Sessions {
             last_active_index: session.last_active_index,
             last_active_ms: session.last_active_ms,
             first_unanswered: session.first_unanswered,
-            replies: session.replies.clone(),
+            replies: session.replies.to_vec(),
         };
         self.views.read(id, &self.table, true, |id, session| take(image(id, session))).map(|slice| slice.is_last)
     }
@@ -216,7 +217,7 @@ impl Sessions {
             last_active_index: index,
             last_active_ms: time_ms,
             first_unanswered: call.first_unanswered,
-            replies: Vec::new(),
+            replies: SmallVec::new(),
             seq_max: 0,
         };
         self.insert(call.session, session)
