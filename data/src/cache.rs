@@ -48,8 +48,10 @@ impl Cache {
         self.bytes.clear();
     }
 
+    /// Like `range` of one entry, but faster.
     pub(crate) fn get(&self, index: Index) -> Option<&[u8]> {
-        self.range(index, index)
+        let position = self.position(index)?;
+        Some(&self.bytes[*self.starts.get(position)?..self.start(position + 1)])
     }
 
     /// The entries `first..=last`, if all are here.
