@@ -327,11 +327,19 @@ pub fn written_len(segment: &[u8]) -> usize {
     // The search goes on after an end mark: a lost write may have left one in the middle of the log.
     let next_end = |from: &usize| {
         let end_of = |at: usize| Some(at + BATCH_HEADER_LEN + header_of(segment, &Seed { offset: at as u64, ..seed })?.body_len as usize);
-        (*from..segment.len()).step_by(ALIGNMENT).find_map(end_of)
+        tagged_offsets(segment, *from, seed.salt).find_map(end_of)
     };
     let end = std::iter::successors(Some(SEGMENT_HEADER_LEN), next_end).fold(0, usize::max).min(segment.len());
     let mark = seed.salt.end_mark((segment.len() - end) as u64);
     if segment[end..].starts_with(mark) { end } else { end + mark.len() }
+}
+
+/// The offsets from `from` on at which a header would have the tag of this salt. This skips old bytes faster than `header_of`.
+fn tagged_offsets(segment: &[u8], from: usize, salt: Salt) -> impl Iterator<Item = usize> {
+    const { assert!(TAG_OFFSET + size_of::<u32>() == BATCH_HEADER_LEN) };
+    // Chunk n is the end of a header at `from + n * ALIGNMENT`.
+    let (header_ends, _) = segment.get(from + BATCH_HEADER_LEN - ALIGNMENT..).unwrap_or_default().as_chunks::<ALIGNMENT>();
+    header_ends.iter().enumerate().filter(move |(_, end)| end.ends_with(salt.tag())).map(move |(number, _)| from + number * ALIGNMENT)
 }
 
 /// The valid header at the offset of the seed.
@@ -371,6 +379,18 @@ mod tests {
             commit_index: Index(6),
         };
         (fields, [&header.encode()[..], b"abc"].concat())
+    }
+
+    #[test]
+    fn a_tag_is_found_at_every_offset_with_room_for_a_header() {
+        let salt = Salt::new(0x0807_0605_0403_0201);
+        for at in (0..=2 * BATCH_HEADER_LEN).step_by(ALIGNMENT) {
+            let mut segment = [0; 3 * BATCH_HEADER_LEN];
+            segment[at..][TAG_OFFSET..BATCH_HEADER_LEN].copy_from_slice(salt.tag());
+            for from in (0..2 * segment.len()).step_by(ALIGNMENT) {
+                assert!(tagged_offsets(&segment, from, salt).eq((from <= at).then_some(at)), "at {at}, from {from}");
+            }
+        }
     }
 
     #[test]
