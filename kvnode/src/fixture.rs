@@ -4,7 +4,7 @@ use data::{FakeDisk, Identity, InitialMember, Options, Store};
 use raft::{AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, EntryMeta, Incarnation, Index, Message, NodeId, Term};
 use wire::{PeerFrame, PeerHello, Reply};
 
-use crate::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
+use crate::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, NodeError, Outbox};
 
 pub(crate) const INCARNATION: Incarnation = Incarnation(11);
 
@@ -105,15 +105,20 @@ impl Member {
 
     /// Drives the node until it has no work left.
     pub(crate) fn drive(&mut self) -> Vec<Vec<u8>> {
+        self.try_drive().expect("nothing stops it")
+    }
+
+    /// Like `drive`, but returns the error that stops the node.
+    pub(crate) fn try_drive(&mut self) -> Result<Vec<Vec<u8>>, NodeError> {
         let mut sent = Auxiliary(Vec::new());
         loop {
-            self.node.drive(&mut sent).expect("nothing stops it");
+            self.node.drive(&mut sent)?;
             if !self.node.has_work() {
                 break;
             }
         }
-        self.node.maintain().expect("nothing stops it");
-        sent.0
+        self.node.maintain()?;
+        Ok(sent.0)
     }
 }
 

@@ -8,16 +8,17 @@ use data::StoreError;
 use raft::HardState;
 use wire::peer::PeerFrame;
 
+use crate::error::{ImageError, NodeError};
 use crate::event::Event;
 use crate::limits::{TRANSFER_PAUSE_US, UNANSWERED_FETCHES_MAX};
 use crate::outbox::Outbox;
 use crate::replica::Replica;
-use crate::replica::incoming_snapshot::IncomingSnapshot;
+use crate::replica::incoming_snapshot::{IncomingSnapshot, SnapshotError};
 use crate::state::State;
 
 impl Replica {
     /// Starts a transfer, processes the next chunk, requests more. Returns true if a complete snapshot has replaced `state`.
-    pub(crate) fn receive_snapshot(&mut self, state: &mut State, outbox: &mut impl Outbox) -> Result<bool, StoreError> {
+    pub(crate) fn receive_snapshot(&mut self, state: &mut State, outbox: &mut impl Outbox) -> Result<bool, NodeError> {
         let now_us = self.clock.now_us;
         let wanted = self.raft.wanted_snapshot();
         // Newer snapshots may be offered faster than one is received. Continue with the current one as long as chunks come.
@@ -62,11 +63,11 @@ impl Replica {
         Ok(is_installed)
     }
 
-    fn take_chunk(&mut self, chunk: &[u8]) -> Result<(), StoreError> {
+    fn take_chunk(&mut self, chunk: &[u8]) -> Result<(), NodeError> {
         let Some(incoming) = &mut self.receiver.incoming else { return Ok(()) };
         self.store.write_incoming(chunk)?;
         if self.store.incoming_len().is_none() {
-            return self.transfer_had_no_room();
+            return Ok(self.transfer_had_no_room()?);
         }
         if incoming.unanswered > 0 && incoming.received > 0 {
             self.coverage.mark("an interrupted snapshot transfer is resumed");
@@ -74,14 +75,18 @@ impl Replica {
         incoming.received += chunk.len() as u64;
         (incoming.asked_us, incoming.unanswered) = (None, 0);
         self.receiver.damaged = None; // the sender has been told
-        if let Err(unusable) = incoming.check(chunk) {
-            let (from, last) = (incoming.from, incoming.last);
-            self.events.push(Event::SnapshotRefused { from, last, reason: unusable.to_string() });
-            self.receiver.damaged = Some(last);
-            self.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
-            return self.abort_transfer();
+        match incoming.check(chunk) {
+            Ok(()) => Ok(()),
+            // The level has risen since the greeting. Another transfer would not help.
+            Err(SnapshotError::Content(ImageError::TooOld(error))) => Err(error.into()),
+            Err(unusable) => {
+                let (from, last) = (incoming.from, incoming.last);
+                self.events.push(Event::SnapshotRefused { from, last, reason: unusable.to_string() });
+                self.receiver.damaged = Some(last);
+                self.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
+                Ok(self.abort_transfer()?)
+            }
         }
-        Ok(())
     }
 
     /// Installs the file, then the log, then raft and the state. Waits for a running save.
@@ -124,5 +129,50 @@ impl Replica {
         self.receiver.incoming = None;
         self.receiver.chunk = None;
         self.store.abort_incoming()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use data::{SnapshotEncoder, SnapshotMeta};
+    use raft::{EntryId, Index, Message, NodeId, Term};
+
+    use super::*;
+    use crate::fixture::Member;
+    use crate::state::image::ImageEncoder;
+
+    const LAST: EntryId = EntryId { index: Index(9), term: Term(1) };
+
+    /// A follower that has just received a snapshot of a later level. `change` edits the file on its way.
+    fn with_later_snapshot(change: impl FnOnce(&mut [u8])) -> Member {
+        let (mut member, mut state) = (Member::new(), State::default());
+        state.level = wire::ClusterLevel { level: wire::LEVEL_MAX + 1, version: "9.8.7".to_owned(), pinned: None };
+        let (mut content, mut file) = (Vec::new(), Vec::new());
+        ImageEncoder::begin(&mut state).slice(&mut state, 1 << 20, &mut content);
+        let mut encoder =
+            SnapshotEncoder::new(member.node.replica.config.identity.cluster_id, SnapshotMeta { last: LAST, ..state.position });
+        encoder.push(&content, &mut file);
+        encoder.finish(&mut file);
+        change(&mut file);
+
+        member.node.peer_message(NodeId(2), Message::InstallSnapshot { term: LAST.term, last_included: LAST }, &[]).expect("no entries");
+        member.drive();
+        let chunk = PeerFrame::SnapshotChunk { last: LAST, file_len: file.len() as u64, offset: 0, bytes: &file };
+        member.node.peer_auxiliary(NodeId(2), chunk);
+        member
+    }
+
+    /// Found by seed 3790003453 (three nodes, profile `snapshots`): the node fetched the snapshot forever.
+    #[test]
+    fn a_snapshot_of_a_later_level_stops_the_node_and_names_the_version() {
+        let error = with_later_snapshot(|_| {}).try_drive().expect_err("this program is too old");
+        assert!(matches!(error, NodeError::TooOld(_)) && error.to_string().contains("install version 9.8.7"), "{error}");
+    }
+
+    #[test]
+    fn the_level_in_a_damaged_chunk_does_not_stop_the_node() {
+        let mut member = with_later_snapshot(|file| file[file.len() - 1] ^= 1);
+        member.drive();
+        assert_eq!(member.node.replica.receiver.damaged, Some(LAST));
     }
 }
