@@ -3,7 +3,11 @@
 //! Page faults are a third of the time of a load. To move them to the reading thread, the receiver allocates a new buffer for each piece, and the
 //! sender is the first to write to it. Once that buffer is freed, the allocator uses its memory for the state.
 
+use std::mem::MaybeUninit;
 use std::sync::mpsc::{self, Receiver, Sender};
+
+use nix::libc;
+use nix::unistd::{SysconfVar, sysconf};
 
 use crate::limits::{READ_AHEAD_PIECE_LEN, READ_AHEAD_PIECES_MAX};
 
@@ -26,6 +30,7 @@ impl PieceSender {
     /// Blocks while the receiver is too far behind. Does nothing if the receiver was dropped.
     pub(crate) fn send(&self, bytes: &[u8]) {
         for (piece, mut buffer) in bytes.chunks(READ_AHEAD_PIECE_LEN).zip(&self.empty) {
+            prefault(&mut buffer.spare_capacity_mut()[..piece.len()]);
             buffer.extend_from_slice(piece);
             let _ = self.filled.send(buffer);
         }
@@ -44,9 +49,21 @@ impl PieceReceiver {
     }
 }
 
+/// Maps all pages of `memory` with one system call instead of a fault for each. If that fails, as before Linux 5.14, the first writes map them.
+#[expect(unsafe_code, reason = "no crate has a safe form of this call for memory of the allocator")]
+fn prefault(memory: &mut [MaybeUninit<u8>]) {
+    let Some(page_len) = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().and_then(|len| usize::try_from(len).ok()) else { return };
+    let offset = memory.as_ptr().addr() % page_len;
+    // SAFETY: this advice changes no byte, so it is harmless for other data on the first and the last page, too.
+    unsafe { libc::madvise(memory.as_mut_ptr().wrapping_sub(offset).cast(), offset + memory.len(), libc::MADV_POPULATE_WRITE) };
+}
+
 #[cfg(test)]
 mod tests {
     use std::{iter, thread};
+
+    use nix::sys::resource::{UsageWho, getrusage};
+    use nix::sys::utsname::uname;
 
     use super::*;
 
@@ -60,6 +77,23 @@ mod tests {
         thread::spawn(move || parts.iter().for_each(|part| sender.send(part)));
         receiver.for_each(|piece| received.extend_from_slice(piece));
         assert!(received == sent);
+    }
+
+    #[test]
+    fn unaligned_memory_is_mapped_before_the_first_write() {
+        let release = uname().unwrap().release().to_string_lossy().into_owned();
+        if release.split('.').map_while(|number| number.parse::<u32>().ok()).lt([5, 14]) {
+            return println!("not run: Linux {release} cannot prefault memory");
+        }
+        let faults = || getrusage(UsageWho::RUSAGE_THREAD).unwrap().minor_page_faults();
+        let mut buffer = Vec::with_capacity(64 << 20); // so large that the allocator takes new pages
+        let memory = &mut buffer.spare_capacity_mut()[1..];
+        let start = faults();
+        prefault(memory);
+        let middle = faults();
+        std::hint::black_box(memory).fill(MaybeUninit::new(1));
+        let (early, late) = (middle - start, faults() - middle);
+        assert!(late < early, "{early} pages were mapped in advance, and {late} by writing");
     }
 
     #[test]
