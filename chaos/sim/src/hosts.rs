@@ -437,7 +437,7 @@ impl World {
     }
 
     /// A disk that was told to stop or to fail ends its process in the middle of its work; messages that were sent before are still delivered.
-    /// A node must not stop for any other reason, and least of all because its disk is full.
+    /// A node also stops if its program is too old. It must not stop for any other reason, and least of all because its disk is full.
     fn die_of(&mut self, node: usize, error: &NodeError) {
         if let Some(error) = too_old(error) {
             self.is_too_old(node, error);
