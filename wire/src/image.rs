@@ -211,6 +211,12 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
     Ok(Some((record, RECORD_HEADER_LEN + body.len())))
 }
 
+/// How many bytes are missing from the header of the record at the start of `bytes`, or else from its body. 0 if it is complete.
+pub fn missing_len(bytes: &[u8]) -> usize {
+    let body_len = bytes.first_chunk::<RECORD_HEADER_LEN>().map_or(0, |&[_, len @ ..]| u32::from_le_bytes(len) as usize);
+    body_len.saturating_add(RECORD_HEADER_LEN).saturating_sub(bytes.len())
+}
+
 /// A fast path for the most common record, a key without a lease: it avoids moving a large [`Record`].
 ///
 /// Returns `None` for any other bytes, including incomplete or invalid ones. Pass those to [`decode_record`].

@@ -3,7 +3,7 @@
 //! Nodes that have applied the same entries produce the same content: users by name, sessions and leases by id, locks by name, keys in byte order, and nothing specific to a node.
 
 use data::SnapshotMeta;
-use wire::image::{ImageHead, KeyImage, Record, decode_record, decode_unleased_key};
+use wire::image::{ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len};
 use wire::{LeaseId, User};
 
 use super::State;
@@ -149,10 +149,22 @@ impl Loading {
         Loading { level_max, ..Loading::default() }
     }
 
-    /// Adds the next piece of content.
-    pub(crate) fn push(&mut self, content: &[u8]) -> Result<(), ImageError> {
-        let mut bytes = std::mem::take(&mut self.partial);
-        bytes.extend_from_slice(content);
+    /// Adds the next piece of content. Only records that span pieces are copied.
+    pub(crate) fn push(&mut self, mut content: &[u8]) -> Result<(), ImageError> {
+        let mut partial = std::mem::take(&mut self.partial);
+        while !partial.is_empty() && !content.is_empty() {
+            let (now, later) = content.split_at(missing_len(&partial).min(content.len()));
+            partial.extend_from_slice(now);
+            partial.drain(..self.add_records(&partial)?);
+            content = later;
+        }
+        partial.extend_from_slice(&content[self.add_records(content)?..]);
+        self.partial = partial;
+        Ok(())
+    }
+
+    /// Adds the complete records at the start of `bytes`, and returns their length.
+    fn add_records(&mut self, bytes: &[u8]) -> Result<usize, ImageError> {
         let mut at = 0;
         loop {
             // This loop is much of the time of a start, so the functions that it calls are inlined.
@@ -160,13 +172,10 @@ impl Loading {
                 self.add_key(&image, None)?;
                 at += len;
             }
-            let Some((record, len)) = decode_record(&bytes[at..])? else { break };
+            let Some((record, len)) = decode_record(&bytes[at..])? else { return Ok(at) };
             self.record(record)?;
             at += len;
         }
-        bytes.drain(..at);
-        self.partial = bytes;
-        Ok(())
     }
 
     fn record(&mut self, record: Record<'_>) -> Result<(), ImageError> {
