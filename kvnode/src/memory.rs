@@ -42,7 +42,7 @@ fn machine() -> Option<u64> {
     system(SysconfVar::_PHYS_PAGES)?.checked_mul(system(SysconfVar::PAGE_SIZE)?)
 }
 
-fn system(variable: SysconfVar) -> Option<u64> {
+pub(crate) fn system(variable: SysconfVar) -> Option<u64> {
     sysconf(variable).ok().flatten().and_then(|number| u64::try_from(number).ok())
 }
 

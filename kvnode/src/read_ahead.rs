@@ -7,9 +7,10 @@ use std::mem::MaybeUninit;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use nix::libc;
-use nix::unistd::{SysconfVar, sysconf};
+use nix::unistd::SysconfVar;
 
 use crate::limits::{READ_AHEAD_PIECE_LEN, READ_AHEAD_PIECES_MAX};
+use crate::memory::system;
 
 pub(crate) struct PieceSender {
     empty: Receiver<Vec<u8>>,
@@ -52,7 +53,7 @@ impl PieceReceiver {
 /// Maps all pages of `memory` with one system call instead of a fault for each. If that fails, as before Linux 5.14, the first writes map them.
 #[expect(unsafe_code, reason = "no crate has a safe form of this call for memory of the allocator")]
 fn prefault(memory: &mut [MaybeUninit<u8>]) {
-    let Some(page_len) = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().and_then(|len| usize::try_from(len).ok()) else { return };
+    let Some(page_len) = system(SysconfVar::PAGE_SIZE).and_then(|len| usize::try_from(len).ok()) else { return };
     let offset = memory.as_ptr().addr() % page_len;
     // SAFETY: this advice changes no byte, so it is harmless for other data on the first and the last page, too.
     unsafe { libc::madvise(memory.as_mut_ptr().wrapping_sub(offset).cast(), offset + memory.len(), libc::MADV_POPULATE_WRITE) };
