@@ -205,10 +205,10 @@ impl Script {
     }
 
     /// Few calls write, because each write ends the claims of all others. Most writes come from clients without a cache, so that some of those with one only read
-    /// while they are cut off.
+    /// while they are cut off. The first writes come sooner, so that a short run has some, too.
     fn cached(&mut self, slot: usize) -> Call {
         let key = |slot: usize| format!("{CACHED}{slot}").into_bytes();
-        let calls_per_write = if has_cache(self.client) { 512 } else { 64 };
+        let calls_per_write = if has_cache(self.client) { 512 } else { 1 << (2 * self.writes.min(3)) }; // 1, 4, 16, then 64
         if self.rng.u32(..calls_per_write) > 0 {
             let Range { from, to, .. } = Range::prefix(CACHED);
             return match self.rng.u32(..32) {
@@ -347,6 +347,15 @@ mod tests {
     fn the_same_seed_gives_the_same_operations() {
         assert_eq!(calls(Workload::Mixed, 1), calls(Workload::Mixed, 1));
         assert_ne!(calls(Workload::Mixed, 1), calls(Workload::Mixed, 2));
+    }
+
+    #[test]
+    fn a_client_without_a_cache_writes_at_once_and_then_rarely() {
+        for seed in 0..100 {
+            let mut script = Script::new(Workload::Cached, 0, seed, Arc::default());
+            let writes: Vec<usize> = (0..1000).filter(|_| !script.next().call.is_read()).collect();
+            assert!(writes[0] == 0 && writes.len() < 50, "seed {seed}: {writes:?}");
+        }
     }
 
     /// In a minute by default: 16 clients, 2000 calls a second.
