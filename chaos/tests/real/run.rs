@@ -7,7 +7,7 @@ use std::thread;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use tests::wait::{WAIT_MAX, wait_until};
+use tests::wait::{WAIT_MAX, wait_for, wait_until};
 use tests::{Ran, place, process, programs};
 
 use crate::up::{chaos, lacks};
@@ -18,6 +18,26 @@ fn run(out: &Path, flags: &[&str]) -> Ran {
     let mut words = vec!["run", &out, &kvnode];
     words.extend(flags);
     Ran::run(chaos(&words), b"")
+}
+
+/// Panics unless the run passes. A machine that stalls can use up the few seconds of a run, which is then inconclusive (4) and is repeated. That hides
+/// no other verdict: each of them takes precedence.
+#[track_caller]
+fn expect_pass(out: &Path, flags: &[&str]) {
+    Ran::until(0, &[], &[4], || run(out, flags));
+}
+
+/// Repeats a run that passes until its result shows what a test needs. On a machine that stalls, a run has fewer calls and faults.
+fn pass_until(out: &Path, flags: &[&str], what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    wait_for(what, WAIT_MAX, || {
+        expect_pass(out, flags);
+        let result = result(out);
+        if holds(&result) { Ok(result) } else { Err(result) }
+    })
+}
+
+fn faults_of(result: &Value) -> impl Iterator<Item = &Value> {
+    result["faults"].as_array().expect("a list").iter()
 }
 
 fn result(out: &Path) -> Value {
@@ -39,10 +59,11 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     let out = dir.path().join("runs");
     // This plan kills a leader, so the next one is elected without a timeout.
     let flags = ["--nodes=3", "--time=10s", "--clients=6", "--rate=300", "--faults=kill,pause,partition", "--seed=10"];
-    run(&out, &flags).expect_code(0);
-    let result = result(&out);
+    let result = pass_until(&out, &flags, "a run has time for 300 calls and all faults", |result| {
+        result["ok"].as_u64() > Some(300) && faults_of(result).all(|line| line["not_begun"] == 0 && line["not_possible"] == 0)
+    });
     assert_eq!((result["verdict"].as_str(), result["exit_code"].as_u64()), (Some("passed"), Some(0)), "{result:#}");
-    assert!(result["ok"].as_u64() > Some(300) && result["contended_reads"].as_u64() > Some(0), "{result:#}");
+    assert!(result["contended_reads"].as_u64() > Some(0), "{result:#}");
     let history = lines(&out, "history.jsonl");
     assert_eq!(result["operations"].as_u64(), Some(history.len() as u64));
     // Every fault of the plan began and ended, and had an effect; so did the restart at the end.
@@ -65,7 +86,7 @@ fn no_write_is_lost_while_one_machine_after_the_other_is_replaced() {
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=replace", "--seed=4"]).expect_code(0);
+    expect_pass(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=replace", "--seed=4"]);
     let plan = lines(dir.path(), "plan.jsonl");
     assert!(plan.len() > 2 && plan.iter().any(|step| step["inject"] == "replace leader"), "another seed is needed: {plan:?}");
 }
@@ -76,7 +97,7 @@ fn nodes_find_each_other_after_any_number_of_them_has_moved() {
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=move", "--seed=4"]).expect_code(0);
+    expect_pass(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=move", "--seed=4"]);
     let plan = lines(dir.path(), "plan.jsonl");
     assert!(
         ["move leader", "move all"].iter().all(|fault| plan.iter().any(|step| step["inject"] == *fault)),
@@ -90,7 +111,7 @@ fn a_new_cluster_of_the_leader_has_every_acknowledged_write() {
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=recover", "--seed=4"]).expect_code(0);
+    expect_pass(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=recover", "--seed=4"]);
     let faults = lines(dir.path(), "faults.jsonl");
     assert!(faults.iter().any(|line| line["fault"] == "recover leader" && line["effect"]["killed"] == 3), "{faults:?}");
 }
@@ -101,9 +122,10 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
         return;
     }
     let dir = place::directory();
-    run(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=remove,transfer", "--seed=4"]).expect_code(0);
-    let plan = lines(dir.path(), "plan.jsonl");
-    assert!(plan.iter().any(|step| step["inject"] == "remove leader"), "another seed is needed: {plan:?}");
+    let flags = ["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=remove,transfer", "--seed=4"];
+    pass_until(dir.path(), &flags, "a run removes a leader (if its plan does not, another seed is needed)", |result| {
+        faults_of(result).any(|line| line["fault"] == "remove leader" && line["injected"] != 0)
+    });
     let faults = lines(dir.path(), "faults.jsonl");
     let had = |name: &str, effect: &str| faults.iter().any(|line| line["fault"].as_str() == Some(name) && line["effect"][effect] == 1);
     assert!(had("remove leader", "killed") && had("transfer", "transferred"), "{faults:?}");
@@ -117,7 +139,7 @@ fn clients_notice_nothing_while_nodes_change_between_two_versions() {
     let dir = place::directory();
     let next = format!("--other-kvnode={}", programs::kvnode_next().display());
     let flags = ["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=restart,kill", "--seed=4", &next];
-    run(dir.path(), &flags).expect_code(0);
+    expect_pass(dir.path(), &flags);
     let log = |name: &str| std::fs::read_to_string(dir.path().join("latest").join(name)).expect(name);
     let logs = ["n1.log", "n2.log", "n3.log"].map(log).concat();
     assert!(logs.contains("which supports level 2"), "{logs}");
@@ -148,7 +170,7 @@ fn an_applied_write_without_a_reply_gets_its_position() {
     let steps = ["1s", "3s", "5s"].map(|at| format!("[[fault]]\nat = \"{at}\"\nfor = \"1s\"\ninject = \"one-way leader clients\"\n"));
     std::fs::write(&scenario, format!("timeout = \"400ms\"\n{}", steps.concat())).expect("a file");
     let flags = [scenario.to_str().expect("text"), "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
-    run(dir.path(), &flags).expect_code(0);
+    expect_pass(dir.path(), &flags);
     let result = result(dir.path());
     let history = lines(dir.path(), "history.jsonl");
     let placed = |line: &&Value| line["outcome"] == "unknown" && line["position"].is_u64();
@@ -185,7 +207,7 @@ fn is_judged(workload: &str) {
     let kill = "[[fault]]\nat = \"3s\"\nfor = \"3s\"\ninject = \"kill leader\"\n";
     std::fs::write(&scenario, format!("{silence}{kill}")).expect("a file");
     let scenario = scenario.to_str().expect("text").to_owned();
-    run(dir.path(), &[&scenario, "--nodes=3", "--time=7s", "--clients=16", "--rate=400", &workload]).expect_code(0);
+    expect_pass(dir.path(), &[&scenario, "--nodes=3", "--time=7s", "--clients=16", "--rate=400", &workload]);
     let result = result(dir.path());
     assert!(result["leaders"].as_u64() >= Some(2), "{workload}: {result:#}");
     assert_eq!(result["from_memory"].as_u64() > Some(0), workload.ends_with("cached"), "{workload}: {result:#}");
