@@ -125,6 +125,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<Ending, Failure> {
     let (rest, settled, events) = clients.stop().map_err(|why| Ending::Io.says(why))?;
     stage.keep(rest, &mut artifacts)?;
     artifacts.flush()?;
+    if faulty.as_ref().is_err_and(|failure| failure.ending == Ending::Interrupted) {
+        // Without the positions of unknown writes, `chaos check` may give up on this history.
+        stage.cluster.stop()?;
+        for violation in stage.place(&mut artifacts)? {
+            writeln!(stage.out, "violation: {violation}")?;
+        }
+    }
     let mut found = Findings::default();
     found.late(faulty)?;
     let is_healthy = found.late(healed)?.is_some();

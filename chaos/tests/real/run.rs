@@ -160,21 +160,30 @@ fn a_run_without_faults_and_contention_is_inconclusive() {
     assert!(lines(dir.path(), "n1.applied.jsonl").iter().any(|line| line["outcome"] == "done"));
 }
 
+fn is_placed(op: &Value) -> bool {
+    op["outcome"] == "unknown" && op["position"].is_u64()
+}
+
+/// Writes a scenario in which requests reach the leader and its replies are lost. Returns the path.
+fn lost_replies(dir: &Path) -> String {
+    let scenario = dir.join("scenario.toml");
+    let steps = ["1s", "3s", "5s"].map(|at| format!("[[fault]]\nat = \"{at}\"\nfor = \"1s\"\ninject = \"one-way leader clients\"\n"));
+    std::fs::write(&scenario, format!("timeout = \"400ms\"\n{}", steps.concat())).expect("a file");
+    scenario.to_str().expect("text").to_owned()
+}
+
 #[test]
 fn an_applied_write_without_a_reply_gets_its_position() {
     if lacks("an_applied_write_without_a_reply_gets_its_position") {
         return;
     }
     let dir = place::directory();
-    let scenario = dir.path().join("scenario.toml");
-    let steps = ["1s", "3s", "5s"].map(|at| format!("[[fault]]\nat = \"{at}\"\nfor = \"1s\"\ninject = \"one-way leader clients\"\n"));
-    std::fs::write(&scenario, format!("timeout = \"400ms\"\n{}", steps.concat())).expect("a file");
-    let flags = [scenario.to_str().expect("text"), "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
+    let scenario = lost_replies(dir.path());
+    let flags = [&scenario, "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
     expect_pass(dir.path(), &flags);
     let result = result(dir.path());
     let history = lines(dir.path(), "history.jsonl");
-    let placed = |line: &&Value| line["outcome"] == "unknown" && line["position"].is_u64();
-    let placed: Vec<&Value> = history.iter().filter(placed).collect();
+    let placed: Vec<&Value> = history.iter().filter(|op| is_placed(op)).collect();
     assert!(!placed.is_empty(), "requests arrived and answers did not: {result:#}");
     assert!(placed.iter().all(|line| line["session"].is_string() && line["seq"].is_u64()), "{placed:#?}");
     assert_eq!(result["unknown_applied"].as_u64(), Some(placed.len() as u64), "{result:#}");
@@ -226,14 +235,16 @@ fn ctrl_c_heals_and_keeps_the_history() {
     }
     let dir = place::directory();
     let (out, kvnode) = (format!("--out={}", dir.path().display()), format!("--kvnode={}", programs::kvnode().display()));
-    let mut command = chaos(&["run", &out, &kvnode, "--nodes=3", "--time=60s", "--rate=500"]);
+    let mut command = chaos(&["run", &lost_replies(dir.path()), &out, &kvnode, "--nodes=3", "--time=60s", "--rate=500"]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = process::spawn(command).expect("chaos starts");
     let history = dir.path().join("latest/history.jsonl");
-    wait_until("clients have been answered", WAIT_MAX, || history.metadata().is_ok_and(|file| file.len() > 0));
+    let unknown = || std::fs::read_to_string(&history).unwrap_or_default().matches("\"unknown\"").count();
+    wait_until("several writes have got no reply", WAIT_MAX, || unknown() > 2);
     process::signal(&child, Signal::SIGINT);
     let output = child.wait_with_output().expect("it ends");
     assert_eq!(output.status.code(), Some(130), "{output:?}");
+    assert!(lines(dir.path(), "history.jsonl").iter().any(is_placed), "no write without a reply has a position");
     Ran::run(chaos(&["check", history.to_str().expect("text")]), b"").expect_code(0);
 }
 
