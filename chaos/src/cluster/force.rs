@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use nodes::ProcessState;
 use serde::Serialize;
 
-use super::damage::{Damage, How};
 use super::in_force::{Affected, InForce, Link};
 use super::record::{Event, Line};
 use super::{Cluster, Node};
@@ -302,8 +301,7 @@ impl Cluster {
             Affected::Damaged { damages, down } if fault == ProcessFault::Remove => {
                 down.clear(); // they run until they are removed
                 for at in hosts {
-                    damages.push(Damage { node: *at, how: How::Removed });
-                    self.remove(*at)?;
+                    self.remove(*at, damages)?;
                     done.killed += u64::from(self.nodes[*at].kill()?);
                 }
             }

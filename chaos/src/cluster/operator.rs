@@ -5,6 +5,7 @@ use std::time::Duration;
 use clerk::{ClerkError, MemberChange};
 
 use super::Cluster;
+use super::damage::{Damage, How};
 use crate::ending::{Ending, Failure};
 use crate::fault::effect::Effect;
 use crate::fault::target::Target;
@@ -31,10 +32,14 @@ impl Cluster {
         Ok((after, after != before))
     }
 
-    /// Removes a running member. It does not end by itself.
-    pub(super) fn remove(&mut self, at: usize) -> Result<(), Failure> {
+    /// Removes a running member. It does not end by itself. If it may have been removed, it is added to `damages`.
+    pub(super) fn remove(&mut self, at: usize, damages: &mut Vec<Damage>) -> Result<(), Failure> {
         let name = self.nodes[at].name.clone();
         let removed = self.clerk_for(CHANGE_WAIT)?.change_members(MemberChange::Remove { name: name.clone(), force: false });
+        // Undoing a removal kills the node, which the majority may need if the removal was declined.
+        if matches!(removed, Ok(_) | Err(ClerkError::Unknown { .. })) {
+            damages.push(Damage { node: at, how: How::Removed });
+        }
         removed.map(drop).map_err(|error| not_possible(&format!("{name} was not removed"), &error))
     }
 

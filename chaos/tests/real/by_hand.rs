@@ -110,3 +110,16 @@ fn a_removed_member_returns_and_leadership_goes_to_the_named_node() {
     let headline = up.status()["headline"].to_string();
     assert!(headline.contains("3/3 voters"), "{headline}");
 }
+
+#[test]
+fn a_member_keeps_running_if_its_removal_is_declined() {
+    if lacks("a_member_keeps_running_if_its_removal_is_declined") {
+        return;
+    }
+    let up = Up::start(1);
+    up.wait_healthy();
+    let pid = up.pid("n1");
+    let ran = up.chaos(&["inject", "remove", "n1"]).expect_code(4).expect_says(&["n1 was not removed"]);
+    assert_eq!(up.node("n1")["pid"], pid, "{ran}");
+    up.kvcli(&["put", "city", "Paris"]).expect_code(0);
+}
