@@ -128,8 +128,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Ending, Failure> {
     if faulty.as_ref().is_err_and(|failure| failure.ending == Ending::Interrupted) {
         // Without the positions of unknown writes, `chaos check` may give up on this history.
         stage.cluster.stop()?;
-        for violation in stage.place(&mut artifacts)? {
-            writeln!(stage.out, "violation: {violation}")?;
+        if let Some(violation) = stage.place(&mut artifacts)?.first() {
+            return Err(Ending::Violation.says(violation));
         }
     }
     let mut found = Findings::default();

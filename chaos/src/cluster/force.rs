@@ -266,7 +266,7 @@ impl Cluster {
         Ok(hosts)
     }
 
-    /// A node is listed as affected before it is touched, so that it can be restored after an error, too.
+    /// A node is listed as affected whenever it may have been changed, so that it can be restored after an error, too.
     fn break_nodes(&mut self, force: &mut InForce, fault: ProcessFault, hosts: &[usize]) -> Result<(), Failure> {
         let InForce { id, affected, done, .. } = force;
         match affected {

@@ -32,22 +32,24 @@ impl Cluster {
         Ok((after, after != before))
     }
 
-    /// Removes a running member. It does not end by itself. If it may have been removed, it is added to `damages`.
+    /// Removes a running member. Its process keeps running. A removal that has or may have happened is added to `damages`.
     pub(super) fn remove(&mut self, at: usize, damages: &mut Vec<Damage>) -> Result<(), Failure> {
         let name = self.nodes[at].name.clone();
         let removed = self.clerk_for(CHANGE_WAIT)?.change_members(MemberChange::Remove { name: name.clone(), force: false });
         // Undoing a removal kills the node, which the majority may need if the removal was declined.
-        if matches!(removed, Ok(_) | Err(ClerkError::Unknown { .. })) {
+        let is_unchanged = matches!(removed, Err(ClerkError::Declined { .. } | ClerkError::NotDone { .. }));
+        if !is_unchanged {
             damages.push(Damage { node: at, how: How::Removed });
         }
-        removed.map(drop).map_err(|error| not_possible(&format!("{name} was not removed"), &error))
+        let outcome = if is_unchanged { "was not removed" } else { "may have been removed" };
+        removed.map(drop).map_err(|error| not_possible(&format!("{name} {outcome}"), &error))
     }
 
     /// Makes a new member of a node that is down and was removed.
     pub(super) fn add_again(&mut self, at: usize) -> Result<(), Failure> {
         let node = &self.nodes[at];
         let overview = self.overview()?;
-        // It is still a member if its removal has failed, and again one if an earlier attempt to add it stopped halfway.
+        // It is still a member if a removal of unknown outcome has failed, and again one if an earlier attempt to add it stopped halfway.
         if overview.rows.iter().any(|row| row.member.as_ref().is_some_and(|member| member.name == node.name)) {
             return self.replace(at, &mut Effect::default());
         }

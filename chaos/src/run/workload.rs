@@ -208,7 +208,13 @@ impl Script {
     /// while they are cut off. The first writes come sooner, so that a short run has some, too.
     fn cached(&mut self, slot: usize) -> Call {
         let key = |slot: usize| format!("{CACHED}{slot}").into_bytes();
-        let calls_per_write = if has_cache(self.client) { 512 } else { 1 << (2 * self.writes.min(3)) }; // 1, 4, 16, then 64
+        let calls_per_write = match self.writes {
+            _ if has_cache(self.client) => 512,
+            0 => 1,
+            1 => 4,
+            2 => 16,
+            _ => 64,
+        };
         if self.rng.u32(..calls_per_write) > 0 {
             let Range { from, to, .. } = Range::prefix(CACHED);
             return match self.rng.u32(..32) {

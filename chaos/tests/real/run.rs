@@ -7,7 +7,7 @@ use std::thread;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use tests::wait::{WAIT_MAX, wait_for, wait_until};
+use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Ran, place, process, programs};
 
 use crate::up::{chaos, lacks};
@@ -20,20 +20,24 @@ fn run(out: &Path, flags: &[&str]) -> Ran {
     Ran::run(chaos(&words), b"")
 }
 
-/// Panics unless the run passes. A machine that stalls can use up the few seconds of a run, which is then inconclusive (4) and is repeated. That hides
-/// no other verdict: each of them takes precedence.
-#[track_caller]
-fn expect_pass(out: &Path, flags: &[&str]) {
-    Ran::until(0, &[], &[4], || run(out, flags));
+/// A machine that stalls can use up the few seconds of a run. So an attempt that lacks evidence says what is missing, and is repeated twice at most.
+fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
+    let found = (0..3).find_map(|_| attempt().inspect_err(|missing| println!("too little evidence: {missing}")).ok());
+    found.expect("one of three runs has enough evidence")
 }
 
-/// Repeats a run that passes until its result shows what a test needs. On a machine that stalls, a run has fewer calls and faults.
-fn pass_until(out: &Path, flags: &[&str], what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    wait_for(what, WAIT_MAX, || {
-        expect_pass(out, flags);
+/// Returns the result of a run that passes and `suffices`. A violation, a checker that gives up and a late cluster fail at once.
+fn expect_pass_with(out: &Path, flags: &[&str], suffices: impl Fn(&Value) -> bool) -> Value {
+    with_evidence(|| {
+        let ran = run(out, flags).expect_one_of(&[0, 4]);
+        assert!(out.join("latest/result.json").exists(), "the history was not judged\n{ran}");
         let result = result(out);
-        if holds(&result) { Ok(result) } else { Err(result) }
+        if ran.code == 0 && suffices(&result) { Ok(result) } else { Err(ran.to_string()) }
     })
+}
+
+fn expect_pass(out: &Path, flags: &[&str]) {
+    expect_pass_with(out, flags, |_| true);
 }
 
 fn faults_of(result: &Value) -> impl Iterator<Item = &Value> {
@@ -59,7 +63,7 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     let out = dir.path().join("runs");
     // This plan kills a leader, so the next one is elected without a timeout.
     let flags = ["--nodes=3", "--time=10s", "--clients=6", "--rate=300", "--faults=kill,pause,partition", "--seed=10"];
-    let result = pass_until(&out, &flags, "a run has time for 300 calls and all faults", |result| {
+    let result = expect_pass_with(&out, &flags, |result| {
         result["ok"].as_u64() > Some(300) && faults_of(result).all(|line| line["not_begun"] == 0 && line["not_possible"] == 0)
     });
     assert_eq!((result["verdict"].as_str(), result["exit_code"].as_u64()), (Some("passed"), Some(0)), "{result:#}");
@@ -123,8 +127,10 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
     }
     let dir = place::directory();
     let flags = ["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=remove,transfer", "--seed=4"];
-    pass_until(dir.path(), &flags, "a run removes a leader (if its plan does not, another seed is needed)", |result| {
-        faults_of(result).any(|line| line["fault"] == "remove leader" && line["injected"] != 0)
+    expect_pass_with(dir.path(), &flags, |result| {
+        let plan = lines(dir.path(), "plan.jsonl");
+        assert!(plan.iter().any(|step| step["inject"] == "remove leader"), "another seed is needed: {plan:?}");
+        faults_of(result).any(|line| line["fault"] == "remove leader" && line["injected"].as_u64() > Some(0))
     });
     let faults = lines(dir.path(), "faults.jsonl");
     let had = |name: &str, effect: &str| faults.iter().any(|line| line["fault"].as_str() == Some(name) && line["effect"][effect] == 1);
@@ -151,8 +157,9 @@ fn a_run_without_faults_and_contention_is_inconclusive() {
         return;
     }
     let dir = place::directory();
-    // With a single client no read is contended.
-    let ran = run(dir.path(), &["--nodes=1", "--time=5s", "--clients=1", "--rate=50", "--faults=pause"]).expect_code(4);
+    // With a single client no read is contended, unless its workload settles writes later.
+    let flags = ["--nodes=1", "--time=5s", "--clients=1", "--rate=50", "--faults=pause", "--workload=register"];
+    let ran = run(dir.path(), &flags).expect_code(4);
     let text = String::from_utf8_lossy(&ran.stdout).into_owned();
     assert!(text.contains("inconclusive\n  no read was concurrent with a write of its key"), "{text}");
     assert_eq!(result(dir.path())["verdict"], "inconclusive");
@@ -180,8 +187,7 @@ fn an_applied_write_without_a_reply_gets_its_position() {
     let dir = place::directory();
     let scenario = lost_replies(dir.path());
     let flags = [&scenario, "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
-    expect_pass(dir.path(), &flags);
-    let result = result(dir.path());
+    let result = expect_pass_with(dir.path(), &flags, |result| result["unknown_applied"].as_u64() > Some(0));
     let history = lines(dir.path(), "history.jsonl");
     let placed: Vec<&Value> = history.iter().filter(|op| is_placed(op)).collect();
     assert!(!placed.is_empty(), "requests arrived and answers did not: {result:#}");
@@ -233,19 +239,25 @@ fn ctrl_c_heals_and_keeps_the_history() {
     if lacks("ctrl_c_heals_and_keeps_the_history") {
         return;
     }
+    with_evidence(|| interrupted_history().into_iter().find(is_placed).ok_or("no write without a reply has a position".into()));
+}
+
+/// Interrupts a run in which replies are lost, and checks its history.
+fn interrupted_history() -> Vec<Value> {
     let dir = place::directory();
     let (out, kvnode) = (format!("--out={}", dir.path().display()), format!("--kvnode={}", programs::kvnode().display()));
     let mut command = chaos(&["run", &lost_replies(dir.path()), &out, &kvnode, "--nodes=3", "--time=60s", "--rate=500"]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = process::spawn(command).expect("chaos starts");
     let history = dir.path().join("latest/history.jsonl");
-    let unknown = || std::fs::read_to_string(&history).unwrap_or_default().matches("\"unknown\"").count();
-    wait_until("several writes have got no reply", WAIT_MAX, || unknown() > 2);
+    wait_until("a write has got no reply, or the faults are long over", WAIT_MAX, || {
+        std::fs::read_to_string(&history).is_ok_and(|text| text.contains("\"unknown\"") || text.lines().count() > 5000)
+    });
     process::signal(&child, Signal::SIGINT);
     let output = child.wait_with_output().expect("it ends");
     assert_eq!(output.status.code(), Some(130), "{output:?}");
-    assert!(lines(dir.path(), "history.jsonl").iter().any(is_placed), "no write without a reply has a position");
     Ran::run(chaos(&["check", history.to_str().expect("text")]), b"").expect_code(0);
+    lines(dir.path(), "history.jsonl")
 }
 
 #[test]
