@@ -5,7 +5,7 @@ use raft::{EntryId, Incarnation, Term};
 use wire::TokenHash;
 use wire::hello::PeerHello;
 
-use crate::limits::{Bounds, DEFERRED_BYTES_MAX};
+use crate::limits::Bounds;
 
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -88,16 +88,6 @@ impl MaxLogBytes {
             MaxLogBytes::Never => u64::MAX,
             MaxLogBytes::Above(bytes) => bytes,
         }
-    }
-
-    /// Bytes of entries before a snapshot that compaction keeps, for followers that are a little behind.
-    pub(crate) fn tail(self, snapshot: Option<SnapshotInfo>) -> u64 {
-        self.limit(snapshot) / 2
-    }
-
-    /// Deferred entries must fit into the shortest tail, or their follower would need a snapshot.
-    pub(crate) fn deferred_bytes_max(self) -> usize {
-        usize::try_from(self.tail(None)).unwrap_or(usize::MAX).min(DEFERRED_BYTES_MAX)
     }
 }
 

@@ -67,7 +67,7 @@ impl Node {
             outbox.flush(); // the leader need not wait while this node applies entries
         }
         // 4. Committed and saved entries are applied in log order; then clients get their replies.
-        self.replica.schedule_follower_update();
+        self.replica.schedule_commit_update();
         let first = self.state.last_applied().index.next();
         while self.state.last_applied().index < self.apply_until {
             let index = self.state.last_applied().index.next();

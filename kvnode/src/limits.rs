@@ -191,12 +191,9 @@ pub const FREED_KEYS_PER_TICK: usize = 10_000;
 /// Keys of a prefix that are deleted in one turn, at some 400 ns each.
 pub const DELETED_PER_TURN: usize = 10_000;
 
-/// After this time without a commit, a leader sends the others its commit index and their deferred entries. Watchers there wait for them. So does a
-/// write, if a follower of the majority has stalled. With a busy client the next commit comes sooner.
-pub const UPDATE_FOLLOWERS_AFTER_US: u64 = 1_000;
-
-/// Bytes of deferred entries of a follower. It must sync them about as fast as a single entry, so that it can be the first to reply again.
-pub(crate) const DEFERRED_BYTES_MAX: usize = 8 << 10;
+/// A leader tells the others its commit index after this time, unless an append has done so: watchers there wait for it. With a busy client the next append
+/// comes sooner, and nothing more is sent.
+pub const TELL_COMMIT_AFTER_US: u64 = 1_000;
 
 /// Replicas compare their states after every multiple of this many entries.
 pub const DIGEST_EVERY: u64 = 1024;

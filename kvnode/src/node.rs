@@ -119,7 +119,7 @@ impl Node {
 
     /// When the next turn is due at the latest, apart from ticks. The time may be in the past.
     pub fn next_turn_us(&self) -> Option<u64> {
-        if self.has_work() { Some(0) } else { self.replica.update_followers_at_us }
+        if self.has_work() { Some(0) } else { self.replica.tell_commit_at_us }
     }
 
     /// Refuses clients and nodes of another cluster, also those of the one that was lost before `kvnode recover` made this one.

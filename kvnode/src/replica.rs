@@ -59,9 +59,9 @@ pub(crate) struct Replica {
     ticks_without_leader: u32,
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
-    /// The commit index that this leader has last seen, and when to update the others.
+    /// The commit index that this leader has last seen, and when to tell the others.
     committed: Index,
-    pub(crate) update_followers_at_us: Option<u64>,
+    pub(crate) tell_commit_at_us: Option<u64>,
     /// At least one tick has passed since the last `maintain`.
     ticked: bool,
     pub(crate) events: Vec<Event>,
@@ -84,7 +84,6 @@ impl Replica {
                 inflight_bytes_max: limits::INFLIGHT_BYTES_MAX,
                 uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX,
                 unsaved_bytes_max: limits::UNSAVED_BYTES_MAX,
-                deferred_bytes_max: config.max_log_bytes.deferred_bytes_max(),
             },
             raft::Recovered {
                 hard_state: recovered.hard_state,
@@ -115,7 +114,7 @@ impl Replica {
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
             committed: Index(0),
-            update_followers_at_us: None,
+            tell_commit_at_us: None,
             ticked: false,
             events: Vec::new(),
             coverage: CoverageMarks::default(),
@@ -145,16 +144,16 @@ impl Replica {
     /// Time has passed, perhaps less than a tick.
     pub(crate) fn pass_time(&mut self, now_us: u64) {
         self.clock.read(now_us);
-        if self.update_followers_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
-            self.raft.update_followers();
+        if self.tell_commit_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
+            self.raft.tell_commit_index();
         }
     }
 
     /// After a new commit, a leader restarts the timer that tells its followers. Call it before the entries are applied: that may take many turns.
-    pub(crate) fn schedule_follower_update(&mut self) {
+    pub(crate) fn schedule_commit_update(&mut self) {
         if self.raft.is_leader() && self.committed < self.raft.commit_index() {
             self.committed = self.raft.commit_index();
-            self.update_followers_at_us = Some(self.clock.now_us + limits::UPDATE_FOLLOWERS_AFTER_US);
+            self.tell_commit_at_us = Some(self.clock.now_us + limits::TELL_COMMIT_AFTER_US);
         }
     }
 

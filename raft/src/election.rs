@@ -9,7 +9,6 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::deferral::Deferral;
 use crate::entry::{EntryKind, EntryMeta};
 use crate::message::Message;
 use crate::pending_reads::LeaderReads;
@@ -227,7 +226,6 @@ impl Raft {
             commit_update_due: false,
             noop_index,
             uncommitted_bytes: 0,
-            deferral: Deferral::default(),
             reads: LeaderReads::default(),
             transfer: None,
         }));

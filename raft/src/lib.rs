@@ -7,8 +7,7 @@
 //! ```
 //! # use raft::*;
 //! # let config = Config { id: NodeId(1), incarnation: Incarnation(1), seed: 7, election_ticks: 30, heartbeat_ticks: 5, append_bytes_max: 1 << 20,
-//! #     inflight_appends_max: 64, inflight_bytes_max: 8 << 20, uncommitted_bytes_max: 16 << 20, unsaved_bytes_max: 16 << 20,
-//! #     deferred_bytes_max: 0 };
+//! #     inflight_appends_max: 64, inflight_bytes_max: 8 << 20, uncommitted_bytes_max: 16 << 20, unsaved_bytes_max: 16 << 20 };
 //! # let recovered = Recovered { hard_state: HardState::default(), commit_index: Index(0), applied_index: Index(0), snapshot: EntryId::default(),
 //! #     base: EntryId::default(), entries: vec![], membership: Membership::of_voters([NodeId(1)]) };
 //! # fn send(_: Vec<(NodeId, Message)>) {}
@@ -49,7 +48,6 @@ mod terms; // the term of each entry
 mod types; // Term, Index, NodeId, EntryId
 
 // Parts of a node.
-mod deferral; // fewer appends to followers outside the majority
 mod log; // the log without payloads
 mod membership; // members and majorities
 mod pending_reads; // reads that wait for a confirmation

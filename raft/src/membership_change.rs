@@ -72,8 +72,7 @@ impl Raft {
 
     /// A leader replicates to the present members, and counts the present voters.
     fn membership_changed(&mut self) {
-        let Role::Leader(Leader { progress, now, deferral, .. }) = &mut self.role else { return };
-        deferral.end();
+        let Role::Leader(Leader { progress, now, .. }) = &mut self.role else { return };
         progress.retain(|peer, _| self.membership.contains(*peer));
         for peer in self.membership.members().filter(|peer| *peer != self.config.id) {
             progress.entry(peer).or_insert_with(|| Progress::new(self.log.last_index().next(), *now));

@@ -37,9 +37,6 @@ pub struct Config {
     pub uncommitted_bytes_max: usize,
     /// Encoded length of entries not handed to a save. Above it a leader is busy, and a follower ignores appends.
     pub unsaved_bytes_max: usize,
-    /// Encoded length of the entries that a leader may defer for followers outside the majority. 0: none. A whole tick without a commit sends them, and
-    /// so does [`Raft::update_followers`]. Compaction should keep as many bytes, or these followers need a snapshot.
-    pub deferred_bytes_max: usize,
 }
 
 /// The state read from disk at the start, all of it synced.

@@ -38,7 +38,6 @@ impl Raft {
     /// A follower requests an index. If too many reads are pending, the request is dropped, and the follower's timeout ends it.
     pub(crate) fn handle_read_index(&mut self, from: NodeId, token: ReadToken) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.deferral.end(); // the follower needs all committed entries for its read
             let _dropped_if_busy = leader.reads.push(ReadOrigin::Follower(from, token));
         }
     }

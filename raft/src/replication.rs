@@ -50,7 +50,6 @@ impl Raft {
             && let Some(progress) = leader.progress.get_mut(&peer)
         {
             progress.unreachable(self.log.base().index);
-            leader.deferral.end();
         }
     }
 
@@ -89,7 +88,6 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { panic!("only a leader creates entries") };
         assert_eq!(meta.term, self.hard_state.term, "{} is not of the leader's term", meta.id());
         leader.uncommitted_bytes += meta.encoded_len();
-        leader.deferral.appended(meta.encoded_len());
         self.log.append(meta);
     }
 
@@ -139,7 +137,6 @@ impl Raft {
             leader.heartbeat_due = true;
         }
         let heartbeat_due = leader.heartbeat_due;
-        leader.deferral.tick();
         // The next append tells followers of a new commit index. If there was none for a tick, a heartbeat does, once the entries are applied.
         // Until then their clients have no replies, so the next append is still to come.
         if self.applied_index() == self.commit_index {
@@ -148,14 +145,8 @@ impl Raft {
         self.tick_transfer(heartbeat_due);
     }
 
-    /// Followers get the commit index and deferred entries now, not with a later append or tick. Call it when commits have paused.
-    pub fn update_followers(&mut self) {
-        let Role::Leader(leader) = &mut self.role else { return };
-        leader.deferral.end();
-        self.tell_commit_index();
-    }
-
-    fn tell_commit_index(&mut self) {
+    /// Followers that lack the commit index learn it now, not with the next append or tick.
+    pub fn tell_commit_index(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let commit_index = self.commit_index;
         leader.commit_update_due = leader.progress.values().any(|peer| peer.commit_sent < commit_index.min(peer.match_index()));
@@ -165,9 +156,8 @@ impl Raft {
     pub(crate) fn has_leader_messages(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (last, max) = (self.log.last_index(), window_max(&self.config));
-        let is_sendable =
-            |(id, peer): (&NodeId, &Progress)| !leader.deferral.includes(*id) && peer.sending(last, max) != NextMessage::Nothing;
-        leader.heartbeat_due || leader.commit_update_due || leader.progress.iter().any(is_sendable) || self.timeout_now().is_some()
+        let is_sendable = |peer: &Progress| peer.sending(last, max) != NextMessage::Nothing;
+        leader.heartbeat_due || leader.commit_update_due || leader.progress.values().any(is_sendable) || self.timeout_now().is_some()
     }
 
     /// Queues all messages of a leader for one turn: heartbeats, which also serve read rounds and commit updates, then entries.
@@ -186,10 +176,6 @@ impl Raft {
                 let read_token = token.filter(|_| is_voter);
                 self.outbox.push((*peer, Message::Heartbeat { term, leader_commit: commit_index, read_token }));
                 progress.commit_sent = progress.commit_sent.max(committed_there);
-            }
-            if leader.deferral.includes(*peer) {
-                self.coverage.mark("appends to a follower are deferred");
-                continue;
             }
             if progress.sending(self.log.last_index(), window_max(&self.config)) == NextMessage::Offer {
                 self.outbox.push((*peer, Message::InstallSnapshot { term, last_included: self.snapshot }));
@@ -327,21 +313,9 @@ impl Raft {
         // majority has (figure 8), after a client was told that its write is done.
         if self.commit_index < agreed && self.log.term_at(agreed) == Some(self.hard_state.term) {
             self.commit_to(agreed);
-            self.defer_late_followers();
         } else if self.commit_index < agreed {
             self.coverage.mark("an entry of an older term is on a majority and not committed");
         }
-    }
-
-    /// The commit index has advanced. If later entries are in flight, clients do not wait for each other, and nothing is deferred.
-    fn defer_late_followers(&mut self) {
-        let Role::Leader(Leader { deferral, progress, .. }) = &mut self.role else { return };
-        let last = self.log.last_index();
-        if self.commit_index < last || self.config.deferred_bytes_max == 0 {
-            return deferral.end();
-        }
-        let late = progress.iter().filter(|(_, peer)| peer.is_replicating() && peer.match_index() < last && last < peer.next_index());
-        deferral.committed(late.map(|(id, _)| *id), self.config.deferred_bytes_max);
     }
 
     /// Commits up to `index`. The commit index never decreases.

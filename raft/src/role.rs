@@ -3,7 +3,6 @@
 use alloc::collections::BTreeMap;
 use core::fmt;
 
-use crate::deferral::Deferral;
 use crate::pending_reads::{FollowerReads, LeaderReads};
 use crate::progress::Progress;
 use crate::types::{EntryId, Index, NodeId};
@@ -101,7 +100,6 @@ pub(crate) struct Leader {
     pub(crate) noop_index: Index,
     /// Encoded length of this leader's uncommitted entries.
     pub(crate) uncommitted_bytes: usize,
-    pub(crate) deferral: Deferral,
     pub(crate) reads: LeaderReads,
     /// The transfer of leadership under way.
     pub(crate) transfer: Option<Transfer>,

@@ -51,12 +51,11 @@ impl Raft {
                     commit_update_due,
                     noop_index,
                     uncommitted_bytes,
-                    deferral,
                     reads,
                     transfer,
                 } = leader;
                 let transfer = transfer.as_ref().map(|transfer| transfer.to);
-                (3u8, heartbeat_due, commit_update_due, noop_index, uncommitted_bytes, deferral, reads, transfer).hash(hasher);
+                (3u8, heartbeat_due, commit_update_due, noop_index, uncommitted_bytes, reads, transfer).hash(hasher);
                 for (peer, progress) in progress {
                     peer.hash(hasher);
                     progress.hash_without_clock(hasher);

@@ -39,7 +39,6 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             let until = leader.now + u64::from(self.config.election_ticks);
             leader.transfer = (to != me).then_some(Transfer { to, until, is_sent: false });
-            leader.deferral.end();
         }
         Ok(to)
     }

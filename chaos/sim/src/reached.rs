@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-pub const RARE_PATHS: [&str; 48] = [
+pub const RARE_PATHS: [&str; 47] = [
     // Elections.
     "a leader steps down after a slow sync",
     "a leader that no majority answers steps down",
@@ -24,7 +24,6 @@ pub const RARE_PATHS: [&str; 48] = [
     "a late append does not truncate the log",
     "a log conflict reaches back into an older term",
     "an entry of an older term is on a majority and not committed",
-    "appends to a follower are deferred",
     "entries are truncated during their save",
     "entries arrive while a save waits for disk space",
     "entries of two terms are truncated at once",

@@ -125,11 +125,11 @@ fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
         node.replica.append(&command).unwrap();
     }
     node.drive(&mut outbox).unwrap();
-    node.replica.update_followers_at_us = None;
+    node.replica.tell_commit_at_us = None;
 
     let outcome = AppendOutcome::Accepted { match_index: node.raft().log().last_index() };
     node.peer_message(NodeId(2), Message::AppendReply { term: node.raft().term(), outcome }, &[]).unwrap();
     node.drive(&mut outbox).unwrap();
     assert!(node.state.is_partial());
-    assert!(node.replica.update_followers_at_us.is_some());
+    assert!(node.replica.tell_commit_at_us.is_some());
 }

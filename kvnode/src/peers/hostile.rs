@@ -60,29 +60,6 @@ fn an_idle_leader_tells_the_others_what_is_committed_before_the_next_tick() {
 }
 
 #[test]
-fn deferred_entries_survive_compaction_and_are_sent_before_the_next_tick() {
-    let mut leader = Member::leader();
-    let unsent = |leader: &Member| {
-        let (_, n3) = leader.node.raft().progress().last().expect("it leads");
-        assert!(n3.is_replicating());
-        leader.node.raft().log().last_index().next().0 - n3.next_index().0
-    };
-    let mut command = Vec::new();
-    wire::Command::Expire.encode(&mut command);
-    for _ in 0..20 {
-        let entry = leader.node.replica.append(&command).expect("it leads");
-        leader.drive();
-        let reply = Message::AppendReply { term: entry.term, outcome: raft::AppendOutcome::Accepted { match_index: entry.index } };
-        leader.node.peer_message(NodeId(2), reply, &[]).expect("no entries");
-        leader.drive();
-    }
-    assert!(unsent(&leader) > 0 && leader.node.raft().log().base().index > Index(10));
-    leader.node.pass_time(leader.now_us + crate::limits::UPDATE_FOLLOWERS_AFTER_US);
-    leader.drive();
-    assert_eq!(unsent(&leader), 0);
-}
-
-#[test]
 fn an_append_with_a_falling_term_replaces_the_entries_after_it() {
     let mut member = Member::new();
     // In a correct log the entry before an entry of term 3 cannot be both of a lower term and of term 3.

@@ -144,7 +144,7 @@ impl Replica {
     /// limit of entries. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
         let limit = self.config.max_log_bytes.limit(self.store.snapshot());
-        let mut to = self.store.tail_start(self.config.max_log_bytes.tail(self.store.snapshot()));
+        let mut to = self.store.tail_start(limit / 2);
         if let Some(entries_max) = self.default_entries_max(state) {
             // Each entry needs 24 bytes of memory, and time at a start.
             to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(entries_max / 2)));

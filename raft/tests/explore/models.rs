@@ -87,7 +87,6 @@ fn node(id: u64, append_bytes_max: usize, disk: Disk) -> Node {
         append_bytes_max,
         inflight_appends_max: 64,
         inflight_bytes_max: 8 << 20,
-        deferred_bytes_max: 0,
         uncommitted_bytes_max: 16 << 20,
         unsaved_bytes_max: 16 << 20,
     };

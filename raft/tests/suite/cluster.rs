@@ -86,7 +86,6 @@ pub(crate) fn config(id: u64, seed: u64) -> Config {
         append_bytes_max: 1 << 20,
         inflight_appends_max: 64,
         inflight_bytes_max: 8 << 20,
-        deferred_bytes_max: 0,
         uncommitted_bytes_max: 16 << 20,
         unsaved_bytes_max: 16 << 20,
     }
@@ -110,11 +109,6 @@ impl Cluster {
     pub(crate) fn with(starts: &[Start]) -> Cluster {
         let configs = (1..).take(starts.len()).map(|id| config(id, id));
         Cluster::build(starts.len() as u64, configs.zip(starts.iter().cloned()).collect())
-    }
-
-    /// Like `new`, but its leaders defer appends of up to this many bytes.
-    pub(crate) fn deferring(count: u64, deferred_bytes_max: usize) -> Cluster {
-        Cluster::build(count, (1..=count).map(|id| (Config { deferred_bytes_max, ..config(id, id) }, Start::default())).collect())
     }
 
     /// Node 1 of so many: the test sends the messages of the others.

@@ -1,7 +1,6 @@
 //! All tests of the public interface. One program, so that their common cluster is compiled once.
 
 mod cluster;
-mod deferral;
 mod disk;
 mod hostile;
 mod lab_elections;

@@ -5,9 +5,6 @@ use proptest::prelude::*;
 
 use crate::cluster::Cluster;
 
-/// A few entries.
-const DEFERRED_BYTES_MAX: usize = 100;
-
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Tick {
@@ -30,11 +27,6 @@ enum Event {
         at: u8,
     },
     Propose {
-        node: u8,
-        count: u8,
-    },
-    /// Each write waits for the one before, so that the leader defers appends.
-    Streak {
         node: u8,
         count: u8,
     },
@@ -144,10 +136,6 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-fn event_or_streak() -> impl Strategy<Value = Event> {
-    prop_oneof![10 => event(), 1 => (any::<u8>(), 3u8..12).prop_map(|(node, count)| Event::Streak { node, count })]
-}
-
 struct Run {
     cluster: Cluster,
     count: u64,
@@ -200,12 +188,6 @@ impl Run {
                         let _refused_if_not_leader = self.cluster.propose(node);
                     }
                     self.cluster.turn(node);
-                }
-            }
-            Event::Streak { node, count } => {
-                for _ in 0..count {
-                    self.cluster.settle();
-                    self.happen(Event::Propose { node, count: 1 });
                 }
             }
             Event::Read { node } => {
@@ -374,7 +356,7 @@ impl Run {
 }
 
 fn run(count: u64, events: &[Event]) {
-    let mut run = Run { cluster: Cluster::deferring(count, DEFERRED_BYTES_MAX), count, reads: 0 };
+    let mut run = Run { cluster: Cluster::new(count), count, reads: 0 };
     events.iter().for_each(|event| run.happen(*event));
     run.recover();
     let logs: Vec<_> = run.cluster.ids().into_iter().map(|node| run.cluster.member(node).applied.clone()).collect();
@@ -394,20 +376,6 @@ proptest! {
     fn five_nodes_stay_safe_and_recover(events in proptest::collection::vec(event(), 1..600)) {
         run(5, &events);
     }
-
-    #[test]
-    fn nodes_with_deferred_appends_stay_safe_and_recover(count in 3u64..=5, events in proptest::collection::vec(event_or_streak(), 1..300)) {
-        run(count, &events);
-    }
-}
-
-#[test]
-fn a_streak_of_a_random_schedule_defers_appends() {
-    let mut run = Run { cluster: Cluster::deferring(3, DEFERRED_BYTES_MAX), count: 3, reads: 0 };
-    run.cluster.elect(1);
-    run.happen(Event::Streak { node: 0, count: 3 });
-    run.happen(Event::Settle);
-    assert!(run.cluster.raft(3).log().last_index() < run.cluster.raft(1).commit_index());
 }
 
 /// Checks that the schedules above contain enough events to be useful.
@@ -418,7 +386,7 @@ fn random_schedules_exercise_leaders_commits_reads_snapshots_and_membership_chan
     let (mut terms, mut committed, mut reads, mut compactions, mut installs, mut changes) = (0, 0, 0, 0, 0, 0);
     for _ in 0..20 {
         let events = proptest::collection::vec(event(), 600).new_tree(&mut runner).unwrap().current();
-        let mut run = Run { cluster: Cluster::deferring(3, DEFERRED_BYTES_MAX), count: 3, reads: 0 };
+        let mut run = Run { cluster: Cluster::new(3), count: 3, reads: 0 };
         events.iter().for_each(|event| run.happen(*event));
         terms += run.cluster.ids().into_iter().map(|node| run.cluster.raft(node).term().0).max().unwrap();
         committed += run.cluster.safety.committed.len();

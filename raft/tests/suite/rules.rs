@@ -476,7 +476,7 @@ fn just_committed() -> Cluster {
 #[test]
 fn an_update_announces_a_commit_that_is_not_applied_yet() {
     let mut cluster = just_committed();
-    cluster.input(1, Raft::update_followers);
+    cluster.input(1, Raft::tell_commit_index);
     cluster.tick(1, 1);
     assert_eq!(said(&mut cluster), [(2, heartbeat(1, 2))]);
 }
