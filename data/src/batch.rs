@@ -28,7 +28,6 @@ use byteorder::{ByteOrder, LE, ReadBytesExt, WriteBytesExt};
 use raft::{ClusterId, ENTRY_HEADER_LEN, EntryHeader, EntryId, HardState, Index, NodeId, TERM_AND_INDEX_LIMIT, Term};
 
 use crate::checksum::Seed;
-use crate::crc::crc32c_append;
 use crate::disk::nonzero_len;
 use crate::error::{BatchDamage, Inconsistency};
 use crate::limits::BATCH_BODY_LEN_MAX;
@@ -173,7 +172,7 @@ pub(crate) fn header_and_padding(
 ) -> ([u8; BATCH_HEADER_LEN], &'static [u8]) {
     let padding = &[0; ALIGNMENT][..entries.len().next_multiple_of(ALIGNMENT) - entries.len()];
     let header = BatchHeader {
-        body_crc: crc32c_append(seed.checksum(entries), padding),
+        body_crc: crc32c::crc32c_append(seed.checksum(entries), padding),
         body_len: u32::try_from(entries.len() + padding.len()).expect("the caller checks it against BATCH_BODY_LEN_MAX"),
         entry_count,
         first_index: fields.first_index,

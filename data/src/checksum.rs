@@ -1,8 +1,8 @@
 //! Checksums that depend on the place of the data. All are CRC-32C.
 
+use crc32c::{crc32c, crc32c_append};
 use raft::ClusterId;
 
-use crate::crc::{crc32c, crc32c_append};
 use crate::salt::Salt;
 use crate::segment_name::SegmentName;
 

@@ -11,9 +11,8 @@
 use std::io::{self, Write};
 
 use byteorder::{ByteOrder, LE, ReadBytesExt, WriteBytesExt};
+use crc32c::crc32c;
 use raft::ClusterId;
-
-use crate::crc::crc32c;
 
 pub(crate) const FILE_HEADER_LEN: usize = 64;
 const CRC_OFFSET: usize = FILE_HEADER_LEN - size_of::<u32>();

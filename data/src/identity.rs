@@ -17,10 +17,10 @@
 use std::io::{self, Write};
 
 use byteorder::{ByteOrder, LE, ReadBytesExt, WriteBytesExt};
+use crc32c::crc32c;
 use raft::{ClusterId, DiskId, NodeId};
 use sha2::{Digest, Sha256};
 
-use crate::crc::crc32c;
 use crate::disk::{Disk, exists, read_all};
 use crate::error::{IdentityError, InitError};
 use crate::limits::IDENTITY_LEN_MAX;

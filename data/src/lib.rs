@@ -61,8 +61,7 @@ mod snapshots; // the snapshot files of a node
 mod inspect; // reading all files for people
 
 mod background; // the thread for background saves
-mod checksum; // seeded with the place of the data
-pub mod crc;
+mod checksum;
 mod direct; // writing the log without the page cache
 mod disk; // the file operations that all of this needs
 mod error;

@@ -27,10 +27,10 @@
 //!
 //! Zeros after the size in the header are ignored: some file systems leave them after a power cut.
 
+use crc32c::crc32c;
 use raft::ClusterId;
 
 use crate::checksum::Seed;
-use crate::crc::crc32c;
 use crate::disk::{File, nonzero_len};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};

@@ -25,10 +25,10 @@
 //! name is damage.
 
 use byteorder::{LE, ReadBytesExt};
+use crc32c::crc32c_append;
 use raft::{ClusterId, EntryId, Index, Term};
 
 use crate::checksum::seed;
-use crate::crc::crc32c_append;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{SNAPSHOT_CHUNK_LEN, SNAPSHOT_CHUNK_LEN_MAX};
 
@@ -449,7 +449,7 @@ mod tests {
         assert_eq!(decoder.meta(), None);
         let mut later = whole;
         later[8] = 2;
-        let crc = crate::crc::crc32c(&later[..60]);
+        let crc = crc32c::crc32c(&later[..60]);
         later[60..64].copy_from_slice(&crc.to_le_bytes());
         let damage = decode(&later, 1000).expect_err("an unknown version");
         assert_eq!(damage, SnapshotDamage { offset: 0, what: SnapshotFault::Version(2) });

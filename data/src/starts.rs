@@ -14,9 +14,9 @@
 use std::io;
 
 use byteorder::{ByteOrder, LE};
+use crc32c::crc32c;
 use raft::{Incarnation, Start};
 
-use crate::crc::crc32c;
 use crate::disk::{Disk, read_all};
 use crate::limits::STARTS_MAX;
 

@@ -12,7 +12,6 @@ use raft::{ClusterId, CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState,
 use crate::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::cache::Cache;
 use crate::checksum::Seed;
-use crate::crc::crc32c;
 use crate::disk::{Disk, File, SyncStatus};
 use crate::error::{OpenError, StoreError};
 use crate::free_segments::{FreeSegments, Recycling};
@@ -608,7 +607,7 @@ impl Store {
         bytes.truncate(read.map_err(io)?);
         for (place, index) in places.iter().zip(first.0..) {
             match bytes.get(place.range_from(&places[0])) {
-                Some(encoded) if crc32c(encoded) == place.crc => self.loaded.put(Index(index), &[encoded]),
+                Some(encoded) if crc32c::crc32c(encoded) == place.crc => self.loaded.put(Index(index), &[encoded]),
                 _ => return Err(StoreError::Corrupt { segment, offset: place.offset(), index: Index(index) }),
             }
         }

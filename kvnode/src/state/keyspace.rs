@@ -3,7 +3,7 @@
 
 use std::ops::Bound;
 
-use data::crc::{crc32c, crc32c_append};
+use crc32c::{crc32c, crc32c_append};
 use raft::Index;
 use wire::ChangeKind;
 use wire::client::{Value, WriteError, WriteOutcome, Written};

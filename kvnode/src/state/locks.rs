@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
-use data::crc::crc32c;
+use crc32c::crc32c;
 use raft::Index;
 use wire::image::ClaimImage;
 use wire::transaction::Condition;

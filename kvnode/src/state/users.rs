@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use data::crc::crc32c;
+use crc32c::crc32c;
 use wire::limits::USERS_LEN_MAX;
 use wire::{Grant, Role, TokenHash, User, UserError, UserOp, WriteOutcome};
 
