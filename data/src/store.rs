@@ -418,7 +418,7 @@ impl Store {
     }
 
     /// One encoded entry, if it is in memory.
-    pub fn cached_entry(&self, index: Index) -> Option<&[u8]> {
+    fn cached_entry(&self, index: Index) -> Option<&[u8]> {
         self.cache.get(index).or_else(|| self.loaded.get(index))
     }
 

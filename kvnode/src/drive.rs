@@ -10,7 +10,7 @@ use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
-use crate::limits::{BACKGROUND_BATCH_LEN_MIN, BACKGROUND_ENTRIES_MIN, PREFETCHED_ENTRIES_MAX};
+use crate::limits::{BACKGROUND_BATCH_LEN_MIN, BACKGROUND_ENTRIES_MIN};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
@@ -71,10 +71,6 @@ impl Node {
         let first = self.state.last_applied().index.next();
         while self.state.last_applied().index < self.apply_until {
             let index = self.state.last_applied().index.next();
-            if (index.0 - first.0).is_multiple_of(PREFETCHED_ENTRIES_MAX as u64) && index < self.apply_until {
-                let next = (index.0..=self.apply_until.0).take(PREFETCHED_ENTRIES_MAX);
-                self.state.prefetch(next.map_while(|index| self.replica.store.cached_entry(Index(index))));
-            }
             let entry = self.replica.store.entry(index)?;
             let Some(applied) = self.state.apply(index, entry)? else { return Ok(()) }; // nothing may be read before the next calls have finished it
             TooOld::check(&self.state.level, self.replica.config.level_max)?;
@@ -113,7 +109,6 @@ impl Node {
             self.counters.replied(&request, &reply, now_us);
             outbox.reply(request.client, request.request_id, &reply);
         }
-        self.answer_gets(outbox, now_us);
         while let Some((request, reply)) = self.next_answer(|client| outbox.room(client)) {
             self.counters.replied(&request, &reply, now_us);
             outbox.reply(request.client, request.request_id, &reply);

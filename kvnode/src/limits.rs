@@ -31,9 +31,6 @@ pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 /// repeats. One save is one batch, so this is well below the longest batch.
 pub const UNSAVED_BYTES_MAX: usize = 16 << 20;
 
-/// Entries whose keys are looked up together before they are applied. Their records fit into the processor's first cache.
-pub(crate) const PREFETCHED_ENTRIES_MAX: usize = 64;
-
 /// Bytes of entries in one append. A larger entry is sent alone.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
@@ -137,9 +134,6 @@ pub const CLIENT_SCANS_MAX: usize = 8;
 
 /// A scan is closed if its client requests no page for this long.
 pub const SCAN_IDLE_US_MAX: u64 = 30_000_000;
-
-/// Gets whose keys are looked up together. Their values should stay in the processor's first cache until they are copied.
-pub const GETS_AT_ONCE_MAX: usize = 64;
 
 /// Default number of log entries above which a snapshot is taken. With a million keys a restart applies them at some 2 us each.
 pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;

@@ -26,9 +26,8 @@ use wire::{
     Value, Watch,
 };
 
-use crate::limits::{self, ENDED_CACHES_MAX, GETS_AT_ONCE_MAX, HISTORY_STEPS_MAX};
+use crate::limits::{self, ENDED_CACHES_MAX, HISTORY_STEPS_MAX};
 use crate::node::Node;
-use crate::outbox::Outbox;
 use crate::state::history::Gone;
 use crate::state::keyspace::KEY_BYTES;
 use crate::state::locks::ClaimId;
@@ -352,29 +351,6 @@ impl Node {
             Err(ReadError::Busy) => Reply::Busy { reason: BusyReason::Waiting },
         };
         self.requests.fail_reads(batch, &reply);
-    }
-
-    /// Answers ready gets faster than `next_answer`, by looking up many keys at once. Stops at any other read, at a denied one, and at one whose client
-    /// has a full output buffer.
-    pub(crate) fn answer_gets(&mut self, outbox: &mut impl Outbox, now_us: u64) {
-        let (position, now_ms) = (self.state.last_applied().index, self.replica.clock.now_ms());
-        loop {
-            let keys: Vec<&[u8]> = self.requests.reads.next_keys().take(GETS_AT_ONCE_MAX).collect();
-            let (count, mut values) = (keys.len(), self.state.keyspace.get_many(&keys, now_ms));
-            for _ in 0..count {
-                let WaitingRead { request, wanted } = self.requests.reads.peek_ready().expect("it has a key");
-                if outbox.room(request.client) < usize::MAX || self.deny_read(request.client, wanted).is_some() {
-                    return;
-                }
-                let reply = Reply::Value { value: values.next().expect("each key has a result"), position };
-                self.counters.replied(request, &reply, now_us);
-                outbox.reply(request.client, request.request_id, &reply);
-                self.requests.reads.pop_ready();
-            }
-            if count < GETS_AT_ONCE_MAX {
-                return;
-            }
-        }
     }
 
     /// Makes the next reply to a read. Reads of a client with a full output buffer stay parked: requests of a few bytes must not fill the memory with

@@ -13,7 +13,6 @@ pub(crate) mod locks; // named locks and their queues
 mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
-mod prefetch; // loads memory before it is needed
 mod separators; // finds the leaf of a key
 mod session_map; // finds a session by its id
 pub(crate) mod sessions; // makes a repeated call run only once
@@ -25,11 +24,11 @@ pub(crate) mod views; // a map as of one position, read in slices
 use data::SnapshotMeta;
 use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId, Term};
 use wire::client::{Value, WriteOutcome, Written};
-use wire::command::{CallId, ClusterLevel, Command, Op, likely_key};
+use wire::command::{CallId, ClusterLevel, Command, Op};
 use wire::{LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
-use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK, PREFETCHED_ENTRIES_MAX};
+use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
 use keyspace::Keyspace;
 use members::Members;
 use sessions::{Admission, Sessions};
@@ -143,13 +142,6 @@ impl State {
     /// Whether the next entry is applied in part. Then nothing may be read.
     pub fn is_partial(&self) -> bool {
         self.deleted.is_some()
-    }
-
-    /// Loads the keys that these entries write into the processor's cache. It changes nothing, but `apply` is faster afterwards.
-    pub(crate) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) {
-        let mut keys = Vec::with_capacity(PREFETCHED_ENTRIES_MAX);
-        keys.extend(entries.map(payload).filter_map(likely_key));
-        self.keyspace.prefetch(&keys);
     }
 
     /// Applies the next entry. `entry` is its header and payload. `None`: a part of it is applied; call it again.

@@ -3,9 +3,7 @@
 
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use kvnode::limits::{
-    DELETED_PER_TURN, GETS_AT_ONCE_MAX, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX,
-};
+use kvnode::limits::{DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
 use kvnode::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{DiskId, Incarnation, Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
@@ -228,7 +226,7 @@ fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
 #[test]
 fn each_of_many_gets_has_the_value_of_its_own_key() {
     let mut node = Alone::new(&FakeDisk::new());
-    let numbers = 1000..1000 + 3 * GETS_AT_ONCE_MAX as u64;
+    let numbers = 1000..1200u64;
     let value = |number: u64| (!number.is_multiple_of(5)).then(|| number.to_le_bytes().to_vec());
     for number in numbers.clone() {
         value(number).inspect(|value| node.put(number, value));

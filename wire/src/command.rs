@@ -247,13 +247,6 @@ impl<'a> Command<'a> {
     }
 }
 
-/// The key of a write of one key, without decoding the payload. Only a hint: any other payload gives `None` or meaningless bytes.
-pub fn likely_key(payload: &[u8]) -> Option<&[u8]> {
-    // The version, the code of the command, the `CallId`, and the code of the operation.
-    const KEY_OFFSET: usize = 1 + 1 + 40 + 1;
-    <&[u8]>::read(&mut Reader::new(payload.get(KEY_OFFSET..)?), "key").ok().filter(|key| key.len() <= KEY_LEN_MAX)
-}
-
 /// Most commands are shorter than this, so memory is reserved once instead of for each field.
 pub(crate) const SHORT_COMMAND_LEN: usize = 128;
 
@@ -311,15 +304,6 @@ mod tests {
         command.encode(&mut out);
         assert_eq!(out, hex(bytes), "{command:?}");
         assert_eq!(Command::decode(&out).as_ref(), Ok(command));
-    }
-
-    #[test]
-    fn the_likely_key_of_a_put_is_its_key() {
-        let call = CallId { session: SessionId(1), birth_index: Index(2), seq: 3, first_unanswered: 3 };
-        let mut payload = Vec::new();
-        encode_write(&call, &Op::Put { key: b"key", value: b"value" }, &mut payload);
-        assert_eq!(likely_key(&payload), Some(&b"key"[..]));
-        assert_eq!(likely_key(&payload[..45]), None);
     }
 
     #[test]

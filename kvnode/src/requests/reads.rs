@@ -161,17 +161,6 @@ impl WaitingReads {
         !self.new.is_empty() || !self.ready.is_empty()
     }
 
-    /// The keys of the next ready reads, as long as these are gets.
-    pub(crate) fn next_keys(&mut self) -> impl Iterator<Item = &[u8]> {
-        self.forget_gone();
-        self.ready.iter().map_while(|read| if let ReadQuery::Value(key) = &read.wanted { Some(&key[..]) } else { None })
-    }
-
-    /// The next ready read, without removing it. Call `next_keys` first.
-    pub(crate) fn peek_ready(&self) -> Option<&WaitingRead> {
-        self.ready.front()
-    }
-
     /// The next ready read.
     pub(crate) fn pop_ready(&mut self) -> Option<WaitingRead> {
         self.forget_gone();

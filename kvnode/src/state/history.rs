@@ -8,7 +8,6 @@ use wire::ChangeKind;
 use wire::limits::CHANGES_LEN_MAX;
 
 use crate::limits::{CHUNK_CHANGES_MAX, CHUNK_DATA_BYTES, HISTORY_BYTES_MAX, HISTORY_STEPS_MAX};
-use crate::state::prefetch::prefetch;
 
 /// Changes in large chunks: adding one copies its bytes, and rarely allocates.
 pub(crate) struct History {
@@ -202,9 +201,6 @@ impl Chunk {
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
         self.changes.push(Change { position, version, key_start, value_start, value_end, kind, leased });
-        // A reused chunk has long left the processor's cache. The next change would wait for its memory.
-        prefetch(self.data.spare_capacity_mut().get(..key.len() + value.len()).unwrap_or_default());
-        prefetch(self.changes.spare_capacity_mut().get(..1).unwrap_or_default());
     }
 
     fn last(&self) -> Option<Index> {

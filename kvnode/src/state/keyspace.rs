@@ -97,18 +97,6 @@ impl Keyspace {
         self.map.get(key).map(|slot| self.value(slot, now_ms))
     }
 
-    /// Like `get` of each key, but faster. A value is copied only when the iterator reaches it.
-    pub(crate) fn get_many(&self, keys: &[&[u8]], now_ms: u64) -> impl Iterator<Item = Option<Value>> + use<'_> {
-        self.map.get_many(keys).into_iter().map(move |slot| slot.map(|slot| self.value(slot, now_ms)))
-    }
-
-    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
-        // A key greater than all others has no record to prefetch.
-        if !keys.iter().all(|key| self.map.ends_before(key)) {
-            self.map.prefetch(keys);
-        }
-    }
-
     fn value(&self, Slot { value, version, modified, lease, .. }: Slot<&[u8]>, now_ms: u64) -> Value {
         Value { value: value.to_vec(), version, modified, lease: lease.map(|lease| self.leases.of_key(lease, now_ms)) }
     }

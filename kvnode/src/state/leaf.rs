@@ -53,11 +53,6 @@ impl Leaf {
         self.places.len()
     }
 
-    /// What `find` reads first.
-    pub(super) fn places(&self) -> &[impl Copy] {
-        &self.places
-    }
-
     pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
         let hash = key_hash(key);
         self.places.iter().position(|place| place.key_hash == hash && self.key_at(*place) == key)
@@ -65,12 +60,6 @@ impl Leaf {
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
         self.find(key).map(|number| self.slot(number))
-    }
-
-    /// The first record with the hash of this key, or no bytes. Does not touch the bytes of any record.
-    pub(super) fn likely_record(&self, key: &[u8]) -> &[u8] {
-        let hash = key_hash(key);
-        self.places.iter().position(|place| place.key_hash == hash).map_or(&[], |number| &self.records[self.range(Ok(number))])
     }
 
     pub(super) fn search(&self, key: &[u8]) -> Search {

@@ -6,7 +6,6 @@ use std::ops::Bound::{self, Excluded, Included};
 
 use crate::state::key::Key;
 use crate::state::leaf::Leaf;
-use crate::state::prefetch::prefetch;
 use crate::state::separators::{RangeId, Separators};
 use crate::state::slot::{NewValue, Slot};
 use crate::state::sorted_keys::common_len;
@@ -30,20 +29,6 @@ impl Map {
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
         self.leaves.value(self.leaves.find(key)).get(key)
-    }
-
-    /// Like `get` of each key, but faster.
-    pub(crate) fn get_many(&self, keys: &[&[u8]]) -> Vec<Option<Slot<&[u8]>>> {
-        self.prefetch(keys).into_iter().zip(keys).map(|(leaf, key)| leaf.get(key)).collect()
-    }
-
-    /// Most time of a lookup is spent waiting for memory. Here the processor waits for the records of all keys at once. Returns their leaves.
-    pub(super) fn prefetch(&self, keys: &[&[u8]]) -> Vec<&Leaf> {
-        // Each pass is a loop of its own, so that its cache misses overlap.
-        let leaves: Vec<&Leaf> = keys.iter().map(|key| self.leaves.value(self.leaves.find(key))).collect();
-        leaves.iter().for_each(|leaf| prefetch(leaf.places()));
-        leaves.iter().zip(keys).for_each(|(leaf, key)| prefetch(leaf.likely_record(key)));
-        leaves
     }
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
@@ -71,7 +56,7 @@ impl Map {
 
     /// Whether the key is greater than all keys of the map.
     #[inline(always)]
-    pub(crate) fn ends_before(&self, key: &[u8]) -> bool {
+    fn ends_before(&self, key: &[u8]) -> bool {
         let leaf = self.leaves.value(self.leaves.last());
         self.count == 0 || leaf.key(leaf.count() - 1) < key // the last leaf is empty only if the map is
     }
@@ -226,7 +211,6 @@ mod tests {
                 }
                 assert_eq!((map.count(), map.get(&from)), (model.len(), model.get(&from).map(Map::borrow_value)));
                 assert_eq!(map.ends_before(&from), model.keys().all(|key| *key < from));
-                assert_eq!(map.get_many(&[&from, &[255; 4], &from]), [map.get(&from), None, map.get(&from)]);
                 let mut first_keys = map.leaves.values_from(RangeId::default()).skip(1).map(|leaf| leaf.key(0));
                 assert!(first_keys.all(|key| map.leaves.separator(map.leaves.find(key)).len() <= key.len()));
                 for from in [Unbounded, Included(&from[..]), Excluded(&from[..])] {
