@@ -36,12 +36,6 @@ impl DirectWriter {
 
     /// Writes the parts at `offset`, and zeros up to the end of their last block. Nothing else may have changed `file` since `new`.
     pub(crate) fn write(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        self.prepare(file, offset, parts)?;
-        self.write_prepared(file)
-    }
-
-    /// The first half of `write`: copies the parts.
-    pub(crate) fn prepare(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         // The first block is written again, with the bytes that it has before `offset`.
         let start = offset - offset % BLOCK_LEN as u64;
         let before = &mut [0; BLOCK_LEN][..distance(start, offset)];
@@ -53,12 +47,7 @@ impl DirectWriter {
         }
         self.buffer.fill(before, parts)?;
         self.held = start..start + self.buffer.blocks().len() as u64;
-        Ok(())
-    }
-
-    /// The second half of `write`: waits for the disk.
-    pub(crate) fn write_prepared(&mut self, file: &File) -> io::Result<()> {
-        let (blocks, start) = (self.buffer.blocks(), self.held.start);
+        let blocks = self.buffer.blocks();
         match self.direct.as_ref().unwrap_or(file).write_all_at(blocks, start) {
             // The disk has not failed: it needs longer blocks, or the file system refuses direct writes only now.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) && self.direct.take().is_some() => file.write_all_at(blocks, start),

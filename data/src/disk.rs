@@ -3,7 +3,6 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::task::Waker;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncStatus {
@@ -27,12 +26,6 @@ pub trait Disk: Debug {
     fn sync_finished(&mut self) -> io::Result<bool> {
         Ok(true)
     }
-    /// Waits for the pending sync, if another thread runs it. Its error is returned once: here, or by `sync_finished`.
-    fn wait_for_sync(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-    /// Allows syncs on another thread, which wakes `waker` after each.
-    fn set_waker(&mut self, _waker: Waker) {}
     /// Renames a file and replaces the target. Durable once the directory is synced.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
     /// Deletes a file. Durable once the directory is synced.
@@ -58,10 +51,6 @@ pub trait File: Debug {
     /// Writes all parts, one after the other, at the end of a log: the bytes after them may become zeros. `offset` is within the file.
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         self.write_at(offset, &parts.concat())
-    }
-    /// Like `write_tail`, but may leave the write to another thread. Call `start_sync` next, and do not use the file until that sync has finished.
-    fn queue_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        self.write_tail(offset, parts)
     }
     /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it reads as zeros, but they need not have been written.
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {

@@ -1,7 +1,7 @@
 //! The data directory of a node: its identity, the replicated log, and snapshots that replace the beginning of the log.
 //!
 //! One save writes one *batch* with one call, and makes it durable with one sync. Batches go into *segments*, files that have their full length
-//! already. This crate knows nothing of elections or keys. Its only thread runs background saves, and its only clock measures syncs. All I/O goes through the small
+//! already. This crate knows nothing of elections or keys. It has no thread, and its only clock measures syncs. All I/O goes through the small
 //! [`Disk`] trait, which [`fake::FakeDisk`] simulates with its faults.
 //!
 //! After a crash the log has every batch whose sync had returned, and the next one as a whole or not at all. Damage before the last batch is reported
@@ -60,7 +60,6 @@ mod snapshots; // the snapshot files of a node
 
 mod inspect; // reading all files for people
 
-mod background; // the thread for background saves
 mod checksum;
 mod direct; // writing the log without the page cache
 mod disk; // the file operations that all of this needs
@@ -88,4 +87,4 @@ pub use segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 pub use segment_name::SegmentName;
 pub use snapshot::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta, snapshot_path};
 pub use snapshots::load_newest_snapshot;
-pub use store::{Options, SaveMode, SaveStatus, Store};
+pub use store::{Options, SaveStatus, Store};

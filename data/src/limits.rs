@@ -1,7 +1,5 @@
 //! Limits of this crate, with their reasons.
 
-use std::time::Duration;
-
 /// Longest body of a batch, in bytes, and so the longest save. kvnode gathers up to 16 MiB (`UNSAVED_BYTES_MAX`) and one more append while another
 /// save is running; the rest is reserve.
 pub const BATCH_BODY_LEN_MAX: u32 = 32 << 20;
@@ -36,10 +34,6 @@ pub const BLOCK_LEN: usize = 4 << 10;
 pub const DIRECT_KEPT_LEN: usize = 2 * HUGE_PAGE_LEN;
 /// A huge page, in bytes, on machines whose ordinary pages have 4 KiB.
 pub const HUGE_PAGE_LEN: usize = 2 << 20;
-/// If a yield to the log's writer takes longer, another process has had the core: the writer needs only microseconds to start its I/O.
-pub const YIELD_TIME_MAX: Duration = Duration::from_millis(2);
-/// Yields that are skipped after such a slow one. A time slice of 4 ms then costs about 0.1 ms per save.
-pub const SKIPPED_YIELDS: u32 = 32;
 /// Starts of a node that its disk remembers: as many as a greeting may name.
 pub const STARTS_MAX: usize = 31;
 /// Largest identity file, in bytes: more than 32 members with names of 64 and addresses of 270 bytes need.

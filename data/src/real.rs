@@ -7,8 +7,6 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -16,9 +14,8 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::statvfs::statvfs;
 
-use crate::background::Background;
 use crate::direct::DirectWriter;
-use crate::disk::{Disk, File, SyncStatus, write_zeros};
+use crate::disk::{Disk, File, write_zeros};
 use crate::identity::IDENTITY;
 use crate::lock::LOCK;
 use crate::segment_name::LOG_DIR;
@@ -40,7 +37,6 @@ pub struct RealDisk {
 /// Shared by a directory and its open files.
 #[derive(Debug, Default)]
 struct Saves {
-    background: RefCell<Background>,
     last_duration: Cell<Duration>,
     /// From the last closed segment, for the next one.
     free_buffer: RefCell<WriteBuffer>,
@@ -107,9 +103,8 @@ impl RealDisk {
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile {
-            file: Arc::new(options.open(self.path(path))?),
-            direct: Arc::default(),
-            is_queued: Cell::default(),
+            file: options.open(self.path(path))?,
+            direct: RefCell::default(),
             write_time: Cell::default(),
             saves: self.saves.clone(),
         }))
@@ -141,19 +136,6 @@ impl Disk for RealDisk {
         self.open_with(path, OpenOptions::new().read(true).write(self.writable))
     }
 
-    fn sync_finished(&mut self) -> io::Result<bool> {
-        let finished = self.saves.background.borrow_mut().poll()?;
-        Ok(finished.map(|duration| self.saves.last_duration.set(duration)).is_some())
-    }
-
-    fn wait_for_sync(&mut self) -> io::Result<()> {
-        self.saves.background.borrow_mut().wait()
-    }
-
-    fn set_waker(&mut self, waker: Waker) {
-        self.saves.background.borrow_mut().waker = Some(waker);
-    }
-
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path(from), self.path(to))
     }
@@ -178,11 +160,9 @@ impl Disk for RealDisk {
 
 #[derive(Debug)]
 struct RealFile {
-    file: Arc<fs::File>,
+    file: fs::File,
     /// It has a copy of the last blocks, so any other change of the file drops it.
-    direct: Arc<Mutex<Option<DirectWriter>>>,
-    /// `direct` has blocks that the next `start_sync` writes.
-    is_queued: Cell<bool>,
+    direct: RefCell<Option<DirectWriter>>,
     /// A direct write waits for the disk, so its time counts as part of the next sync.
     write_time: Cell<Duration>,
     saves: Rc<Saves>,
@@ -196,8 +176,7 @@ impl RealFile {
 
 impl Drop for RealFile {
     fn drop(&mut self) {
-        // A background save may still need the writer.
-        if let Some(writer) = Arc::get_mut(&mut self.direct).and_then(|direct| direct.get_mut().ok()?.take()) {
+        if let Some(writer) = self.direct.take() {
             self.saves.free_buffer.replace(writer.into_buffer());
         }
     }
@@ -222,23 +201,15 @@ impl File for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        lock(&self.direct).take();
+        self.direct.take();
         self.file.write_all_at(bytes, offset)
     }
 
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let start = Instant::now();
-        lock(&self.direct).get_or_insert_with(|| self.new_writer()).write(&self.file, offset, parts)?;
+        self.direct.borrow_mut().get_or_insert_with(|| self.new_writer()).write(&self.file, offset, parts)?;
         self.write_time.update(|time| time + start.elapsed());
         Ok(())
-    }
-
-    fn queue_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        if !self.saves.background.borrow_mut().try_spawn() {
-            return self.write_tail(offset, parts);
-        }
-        self.is_queued.set(true);
-        lock(&self.direct).get_or_insert_with(|| self.new_writer()).prepare(&self.file, offset, parts)
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
@@ -249,7 +220,7 @@ impl File for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        lock(&self.direct).take();
+        self.direct.take();
         self.file.set_len(len)
     }
 
@@ -266,22 +237,6 @@ impl File for RealFile {
         self.saves.last_duration.set(self.write_time.take() + start.elapsed());
         result
     }
-
-    fn start_sync(&self) -> io::Result<SyncStatus> {
-        if !self.is_queued.take() {
-            return self.sync().map(|()| SyncStatus::Done);
-        }
-        let (file, direct) = (self.file.clone(), self.direct.clone());
-        self.saves.background.borrow_mut().start(move || {
-            lock(&direct).as_mut().expect("blocks are queued").write_prepared(&file)?;
-            file.sync_data()
-        })?;
-        Ok(SyncStatus::Pending)
-    }
-}
-
-fn lock<T>(direct: &Mutex<T>) -> MutexGuard<'_, T> {
-    direct.try_lock().expect("a file is not written during its sync")
 }
 
 #[cfg(test)]
@@ -304,19 +259,6 @@ mod tests {
         next.write_tail(2, &[b"w"]).unwrap();
         assert!(disk.saves.free_buffer.borrow().blocks().is_empty());
         assert!(fs::read(dir.path().join("next")).unwrap().starts_with(b"new\0\0\0"));
-    }
-
-    #[test]
-    fn the_write_buffer_is_kept_after_a_background_save() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut disk = RealDisk::open(dir.path()).unwrap();
-        disk.set_waker(Waker::noop().clone());
-        let file = disk.create("first").unwrap();
-        file.queue_tail(0, &[b"saved"]).unwrap();
-        assert_eq!(file.start_sync().unwrap(), SyncStatus::Pending);
-        disk.wait_for_sync().unwrap();
-        drop(file);
-        assert!(disk.saves.free_buffer.borrow().blocks().starts_with(b"saved"));
     }
 
     #[test]

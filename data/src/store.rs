@@ -5,7 +5,6 @@ mod compaction; // snapshots and compaction
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
-use std::task::Waker;
 
 use raft::{ClusterId, CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveToken, Start, Terms};
 
@@ -43,20 +42,11 @@ impl Default for Options {
     }
 }
 
-/// Which thread writes and syncs a batch on a real disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SaveMode {
-    /// The calling thread.
-    Blocking,
-    /// The thread `log-writer`, if [`Store::set_waker`] was called and the thread can be started.
-    Background,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SaveStatus {
     /// The save is on disk.
     Synced,
-    /// Its sync is running: call `poll_saved`.
+    /// It waits for disk space, or for the sync of a simulated disk: call `poll_saved`.
     Pending,
 }
 
@@ -213,11 +203,6 @@ impl Store {
     /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`, do not save anything until `poll_saved` returns
     /// its token. On a full disk the save is pending until there is room: nothing was promised yet, so the node need not stop.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
-        self.save_with(save, SaveMode::Blocking)
-    }
-
-    /// Like `save`, with a choice of the thread.
-    pub fn save_with(&mut self, save: &Save, mode: SaveMode) -> Result<SaveStatus, StoreError> {
         assert!(self.waiting.is_none(), "a save while another waits for room");
         let first_index = save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
         for (entry, index) in save.entries.iter().zip(first_index.0..) {
@@ -229,7 +214,7 @@ impl Store {
         let entries_len: usize = save.entries.iter().map(EntryMeta::encoded_len).sum();
         let batch_len = batch::BATCH_HEADER_LEN as u64 + batch::body_len(entries_len as u64);
         if self.make_room(batch_len)? {
-            return self.write_save(save, mode);
+            return self.write_save(save);
         }
         let mut entries = Cache::default();
         for entry in &save.entries {
@@ -240,7 +225,7 @@ impl Store {
         Ok(SaveStatus::Pending)
     }
 
-    fn write_save(&mut self, save: &Save, mode: SaveMode) -> Result<SaveStatus, StoreError> {
+    fn write_save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
         let first_index = save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
         let fields = BatchFields {
             kind: BatchKind::Entries,
@@ -250,7 +235,7 @@ impl Store {
             commit_index: save.commit_index,
         };
         let entry_count = save.entries.len();
-        let status = self.poison_on_error(|store| store.write_batch(&fields, entry_count, mode))?;
+        let status = self.poison_on_error(|store| store.write_batch(&fields, entry_count))?;
         let waited = self.waiting.take();
         if let Some(last) = save.entries.last() {
             let newer_staged = self.cache.last().is_some_and(|staged| last.index < staged);
@@ -276,7 +261,7 @@ impl Store {
     pub fn poll_saved(&mut self) -> Result<Option<SaveToken>, StoreError> {
         if self.has_room_again() {
             let save = self.waiting.as_ref().map(|waiting| waiting.save.clone()).expect("it waits for room");
-            return Ok((self.write_save(&save, SaveMode::Blocking)? == SaveStatus::Synced).then_some(save.token));
+            return Ok((self.write_save(&save)? == SaveStatus::Synced).then_some(save.token));
         }
         if self.pending.is_none() && !self.poisoned {
             return Ok(None);
@@ -286,21 +271,6 @@ impl Store {
             store.disk.sync_finished().map_err(io_error(name, "write or sync"))
         })?;
         Ok(if finished { self.pending.take() } else { None })
-    }
-
-    /// Whether a save was started on the disk, and `poll_saved` has not returned it yet.
-    pub fn is_syncing(&self) -> bool {
-        self.pending.is_some()
-    }
-
-    /// Allows saves in the background. When `waker` is woken, call `poll_saved`.
-    pub fn set_waker(&mut self, waker: Waker) {
-        self.disk.set_waker(waker);
-    }
-
-    /// Waits for the save that runs in the background, if there is one. Then `poll_saved` returns it.
-    pub fn wait_for_background(&mut self) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.disk.wait_for_sync().map_err(io_error(store.current.name, "write or sync")))
     }
 
     /// Whether a save that waits for disk space could be written now: call `poll_saved`.
@@ -332,7 +302,7 @@ impl Store {
         }
         self.poison_on_error(|store| {
             assert!(store.pending.is_none() && store.waiting.is_none(), "a seal while a save is under way");
-            store.put_batch(&fields, 0, SaveMode::Blocking)?;
+            store.put_batch(&fields, 0)?;
             store.current.file.sync().map_err(io_error(store.current.name, "sync"))
         })?;
         self.sealed = true;
@@ -463,9 +433,9 @@ impl Store {
         self.unsaved.unwrap_or(Index(u64::MAX))
     }
 
-    fn write_batch(&mut self, fields: &BatchFields, entry_count: usize, mode: SaveMode) -> Result<SyncStatus, StoreError> {
+    fn write_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<SyncStatus, StoreError> {
         assert!(self.pending.is_none(), "a save while another is under way");
-        self.put_batch(fields, entry_count, mode)?;
+        self.put_batch(fields, entry_count)?;
         let status = self.current.file.start_sync().map_err(io_error(self.current.name, "sync"))?;
         if status == SyncStatus::Pending && self.used == SEGMENT_HEADER_LEN as u64 + self.last_batch_len {
             self.coverage.mark("the first batch of a segment is not durable yet");
@@ -474,7 +444,7 @@ impl Store {
     }
 
     /// Writes a batch, in the next segment if the current one has no room.
-    fn put_batch(&mut self, fields: &BatchFields, entry_count: usize, mode: SaveMode) -> Result<(), StoreError> {
+    fn put_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<(), StoreError> {
         // For a save that has waited, its own entries.
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let last_index = Index(fields.first_index.0 + entry_count as u64 - 1);
@@ -499,12 +469,7 @@ impl Store {
         let entries = source.range(fields.first_index, last_index).expect("they were staged, and are not saved yet");
         let (header, padding) = batch::header_and_padding(&seed, fields, count, entries);
         let end_mark = salt.end_mark(size - self.used - batch_len);
-        let parts = [&header, entries, padding, end_mark];
-        let written = match mode {
-            SaveMode::Blocking => file.write_tail(self.used, &parts),
-            SaveMode::Background => file.queue_tail(self.used, &parts),
-        };
-        written.map_err(io_error(name, "write"))?;
+        file.write_tail(self.used, &[&header, entries, padding, end_mark]).map_err(io_error(name, "write"))?;
 
         if fields.kind == BatchKind::Base {
             self.reset_log(EntryId { index: fields.first_index.prev(), term: fields.last_entry_term });
@@ -592,8 +557,6 @@ impl Store {
         let (segment, offset) = (places[0].segment(), places[0].offset());
         let io = io_error(segment, "read");
         let read = if segment == self.current.name {
-            // The entries may not be written yet. And a read during a direct write could leave old bytes in the page cache.
-            self.wait_for_background()?;
             self.current.file.read_at(offset, &mut bytes)
         } else {
             let file = match self.reader.take() {

@@ -15,8 +15,8 @@ pub(crate) struct Counters {
     older_sync_us: Histogram<u32>,
     syncs_since_us: u64,
     pub(crate) syncs: Buckets,
-    /// The sum of the syncs that did not run in the background.
-    pub(crate) blocking_syncs_us: u64,
+    /// The total duration of all syncs.
+    pub(crate) syncs_us: u64,
     /// Entries in each save.
     pub(crate) batches: Buckets,
     /// Answered requests, by `RequestKind` and `Outcome`.
@@ -57,7 +57,7 @@ impl Counters {
             sync_us,
             syncs_since_us: now_us,
             syncs: Buckets::default(),
-            blocking_syncs_us: 0,
+            syncs_us: 0,
             batches: Buckets::default(),
             requests: Default::default(),
             latencies: Default::default(),

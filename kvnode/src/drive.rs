@@ -4,13 +4,12 @@
 #[cfg(test)]
 mod tests;
 
-use data::{SaveMode, SaveStatus};
-use raft::{Index, Message, ReadId};
+use data::SaveStatus;
+use raft::{Index, Message, ReadId, Ready};
 use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
-use crate::limits::{BACKGROUND_BATCH_LEN_MIN, BACKGROUND_ENTRIES_MIN};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
@@ -33,97 +32,20 @@ impl Node {
             || replica.receiver.has_work(replica.raft.wanted_snapshot(), replica.clock.now_us)
     }
 
-    /// One pass. Call it until `has_work` returns false, then call `maintain`.
+    /// One pass. Call it until `has_work` returns false, then call `maintain`. The order of its steps is what makes a node safe.
     pub fn drive(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
-        self.poll_save(outbox)?;
-        self.release_parked();
-        self.start_reads();
-        let ready = self.replica.raft.take_ready();
-        // 1. A leader sends its entries while its own disk syncs (dissertation 10.2.1). It counts itself only after that sync.
-        for (to, message) in &ready.appends {
-            if let Message::Append { entries: metas, .. } = message
-                && let (Some(first), Some(last)) = (metas.first(), metas.last())
-            {
-                outbox.send(*to, message, &self.replica.store.entries(first.index, last.index)?);
-            } else {
-                outbox.send(*to, message, &[]);
-            }
+        let ready = self.take_ready()?;
+        self.send_appends(&ready, outbox)?;
+        let sync_us = self.save(&ready, outbox)?;
+        self.send_promises(&ready, outbox);
+        self.apply_committed(outbox)?;
+        if self.state.is_partial() {
+            return Ok(()); // nothing may read the state until later passes have finished the entry
         }
-        // 2. Hard state and entries: one batch, one sync.
-        let mut synced_us = 0;
-        if let Some(save) = &ready.save {
-            outbox.flush();
-            self.replica.saving(save.entries.len() as u64);
-            self.counters.batches.add(save.entries.len() as u64);
-            if self.replica.store.save_with(save, self.save_mode(save.entries.len()))? == SaveStatus::Synced {
-                synced_us = self.replica.store.last_sync_us();
-                self.counters.blocking_syncs_us += synced_us;
-                self.saved(save.token);
-            }
-        }
-        // 3. Votes and acknowledgements are promises: they are sent once they are on disk. Raft keeps back those that need a later save.
-        self.release(outbox);
-        if ready.save.is_some() {
-            outbox.flush(); // the leader need not wait while this node applies entries
-        }
-        // 4. Committed and saved entries are applied in log order; then clients get their replies.
-        self.replica.schedule_commit_update();
-        let first = self.state.last_applied().index.next();
-        while self.state.last_applied().index < self.apply_until {
-            let index = self.state.last_applied().index.next();
-            let entry = self.replica.store.entry(index)?;
-            let Some(applied) = self.state.apply(index, entry)? else { return Ok(()) }; // nothing may be read before the next calls have finished it
-            TooOld::check(&self.state.level, self.replica.config.level_max)?;
-            outbox.applied(&self.state, entry, &applied);
-            self.requests.applied(&applied, entry);
-            self.applied(&applied);
-        }
-        if first <= self.apply_until {
-            outbox.all_applied();
-            self.replica.evict(self.apply_until);
-        }
-        self.replica.end_leases(&self.state);
-        self.replica.record_start(&self.state.members)?;
-        self.all_applied();
-        self.compare_digests(outbox)?;
-        self.replica.announcements.send_new_addresses(&self.state.members, outbox);
-        // 5. Snapshots, one slice or chunk at a time: this node's own, one for a peer, one from a peer.
-        self.counters.snapshots_taken += u64::from(self.replica.take_slice(&mut self.state)?);
-        self.replica.send_snapshots(outbox)?;
-        if self.replica.receive_snapshot(&mut self.state, outbox)? {
-            self.counters.snapshots_received += 1;
-            self.requests.state_replaced(self.state.last_applied().index);
-        }
-        if self.replica.check_disk_space() {
-            self.role_may_have_changed();
-        }
-        let claims = self.state.keyspace.locks.take_changed();
-        self.claims_changed(&claims);
-        self.requests.serve_watches(&self.state.keyspace.history, &claims, self.state.last_applied().index, self.replica.clock.now_us);
-        // The clock stands still during a pass, but the time of the sync is known.
-        let now_us = self.replica.clock.now_us + synced_us;
-        for record in self.requests.audit.take() {
-            outbox.audited(&record);
-        }
-        for (request, reply) in self.requests.take_replies() {
-            self.counters.replied(&request, &reply, now_us);
-            outbox.reply(request.client, request.request_id, &reply);
-        }
-        while let Some((request, reply)) = self.next_answer(|client| outbox.room(client)) {
-            self.counters.replied(&request, &reply, now_us);
-            outbox.reply(request.client, request.request_id, &reply);
-        }
+        self.react_to_state(outbox)?;
+        self.advance_snapshots(outbox)?;
+        self.send_replies(sync_us, outbox);
         Ok(())
-    }
-
-    /// Handles a pending save that has finished.
-    pub(crate) fn poll_save(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
-        let Some(token) = self.replica.store.poll_saved()? else { return Ok(()) };
-        self.saved(token);
-        // Background saves follow each other at once. Promises must not wait for the next, and files cannot be maintained while it runs.
-        self.release(outbox);
-        outbox.flush();
-        self.maintain()
     }
 
     /// Prepares and frees files of the log, unless a save is pending. Call it at the end of each turn.
@@ -139,22 +61,46 @@ impl Node {
         Ok(())
     }
 
-    /// A save runs in the background if there is work for that time: entries that are ready to be applied, a large batch that soon will be, or new
-    /// entries that a busy leader can send to its followers.
-    fn save_mode(&self, entry_count: usize) -> SaveMode {
-        if self.replica.store.trim_is_late() {
-            return SaveMode::Blocking; // then every turn can free a file
+    /// Gives raft the inputs that have waited, and takes what it wants sent and saved.
+    fn take_ready(&mut self) -> Result<Ready, NodeError> {
+        if let Some(token) = self.replica.store.poll_saved()? {
+            self.saved(token);
         }
-        if entry_count >= BACKGROUND_ENTRIES_MIN && self.replica.raft.is_leader() && !self.replica.is_sole_voter() {
-            return SaveMode::Background;
+        self.release_parked();
+        self.start_reads();
+        Ok(self.replica.raft.take_ready())
+    }
+
+    /// A leader's entries travel while its own disk syncs (dissertation 10.2.1). It counts itself only after that sync.
+    fn send_appends(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        for (to, message) in &ready.appends {
+            if let Message::Append { entries: metas, .. } = message
+                && let (Some(first), Some(last)) = (metas.first(), metas.last())
+            {
+                outbox.send(*to, message, &self.replica.store.entries(first.index, last.index)?);
+            } else {
+                outbox.send(*to, message, &[]);
+            }
         }
-        let is_large = self.replica.store.last_batch_len() >= BACKGROUND_BATCH_LEN_MIN;
-        let due_index = if is_large { self.replica.raft.log().stable_index() } else { self.apply_until };
-        if self.state.last_applied().index < due_index { SaveMode::Background } else { SaveMode::Blocking }
+        Ok(())
+    }
+
+    /// Writes hard state and entries as one batch, with one sync. Returns how long that took, in microseconds.
+    fn save(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<u64, NodeError> {
+        let Some(save) = &ready.save else { return Ok(0) };
+        outbox.flush();
+        self.replica.saving(save.entries.len() as u64);
+        self.counters.batches.add(save.entries.len() as u64);
+        if self.replica.store.save(save)? == SaveStatus::Pending {
+            return Ok(0);
+        }
+        self.saved(save.token);
+        Ok(self.replica.store.last_sync_us())
     }
 
     fn saved(&mut self, token: raft::SaveToken) {
         let sync_us = self.replica.store.last_sync_us();
+        self.counters.syncs_us += sync_us;
         self.counters.synced(sync_us, self.replica.clock.now_us);
         self.replica.saved(token, &self.state);
         self.role_may_have_changed();
@@ -167,15 +113,80 @@ impl Node {
         }
     }
 
-    /// Sends the promises that finished saves allow, and notes which entries and reads are ready.
-    fn release(&mut self, outbox: &mut impl Outbox) {
+    /// Sends the votes and acknowledgements that are on disk, and notes which entries and reads are ready.
+    fn send_promises(&mut self, ready: &Ready, outbox: &mut impl Outbox) {
         let released = self.replica.raft.take_released();
         for (to, message) in &released.promises {
             outbox.send(*to, message, &[]);
         }
+        if ready.save.is_some() {
+            outbox.flush(); // the leader need not wait while this node applies entries
+        }
         self.confirm_reads(released.reads, released.reads_failed);
         if let Some((_, last)) = released.committed {
             self.apply_until = last;
+        }
+    }
+
+    /// Applies the entries that are committed and saved, in log order. A large deletion stops in the middle.
+    fn apply_committed(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        self.replica.schedule_commit_update();
+        let first = self.state.last_applied().index.next();
+        for index in (first.0..=self.apply_until.0).map(Index) {
+            let entry = self.replica.store.entry(index)?;
+            let Some(applied) = self.state.apply(index, entry)? else { return Ok(()) };
+            TooOld::check(&self.state.level, self.replica.config.level_max)?;
+            outbox.applied(&self.state, entry, &applied);
+            self.requests.applied(&applied, entry);
+            self.applied(&applied);
+        }
+        if first <= self.apply_until {
+            outbox.all_applied();
+            self.replica.evict(self.apply_until);
+        }
+        Ok(())
+    }
+
+    /// Does what follows from the applied state: for leases, reads and peers.
+    fn react_to_state(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        self.replica.end_leases(&self.state);
+        self.replica.record_start(&self.state.members)?;
+        self.all_applied();
+        self.compare_digests(outbox)?;
+        self.replica.announcements.send_new_addresses(&self.state.members, outbox);
+        Ok(())
+    }
+
+    /// One slice or chunk of each snapshot: this node's own, one for a peer, one from a peer.
+    fn advance_snapshots(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        self.counters.snapshots_taken += u64::from(self.replica.take_slice(&mut self.state)?);
+        self.replica.send_snapshots(outbox)?;
+        if self.replica.receive_snapshot(&mut self.state, outbox)? {
+            self.counters.snapshots_received += 1;
+            self.requests.state_replaced(self.state.last_applied().index);
+        }
+        if self.replica.check_disk_space() {
+            self.role_may_have_changed();
+        }
+        Ok(())
+    }
+
+    /// Answers clients. The clock stands still during a pass, so the latencies that are counted include `sync_us`.
+    fn send_replies(&mut self, sync_us: u64, outbox: &mut impl Outbox) {
+        let claims = self.state.keyspace.locks.take_changed();
+        self.claims_changed(&claims);
+        self.requests.serve_watches(&self.state.keyspace.history, &claims, self.state.last_applied().index, self.replica.clock.now_us);
+        let now_us = self.replica.clock.now_us + sync_us;
+        for record in self.requests.audit.take() {
+            outbox.audited(&record);
+        }
+        for (request, reply) in self.requests.take_replies() {
+            self.counters.replied(&request, &reply, now_us);
+            outbox.reply(request.client, request.request_id, &reply);
+        }
+        while let Some((request, reply)) = self.next_answer(|client| outbox.room(client)) {
+            self.counters.replied(&request, &reply, now_us);
+            outbox.reply(request.client, request.request_id, &reply);
         }
     }
 

@@ -207,12 +207,6 @@ pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;
 
-/// A batch of at least this length is applied while another thread runs the next save. For a shorter one, the thread costs more than it gains.
-pub(crate) const BACKGROUND_BATCH_LEN_MIN: u64 = 16 << 10;
-
-/// A leader saves a batch of at least this many entries in the background. The number is from measurements: batches of 64 gain nothing.
-pub(crate) const BACKGROUND_ENTRIES_MIN: usize = 128;
-
 /// Length of a buffer for reading a snapshot ahead. From 128 KiB on, glibc would map each separately, and not reuse its memory.
 pub(crate) const READ_AHEAD_PIECE_LEN: usize = 64 << 10;
 /// Number of these buffers. They hold some 10 ms of work, which bridges a time slice of another thread. More were not faster.

@@ -284,8 +284,7 @@ impl Replica {
         if self.is_trim_due() {
             self.store.trim_slice()?;
         }
-        // Keep the tick for `Node::poll_save`: trimming must wait for the save.
-        self.ticked &= self.store.is_syncing();
+        self.ticked = false;
         Ok(())
     }
 
@@ -297,13 +296,6 @@ impl Replica {
     /// Once per tick, or at once if many are waiting: freeing a file delays every sync.
     fn is_trim_due(&self) -> bool {
         self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
-    }
-
-    /// Whether the loop must block until the pending save has finished.
-    pub(crate) fn must_wait_for_save(&self, batch_len_max: usize) -> bool {
-        let is_late = self.idle_ticks > Some(0); // a node whose disk hangs must stop its heartbeats and watchdog pings
-        let is_next_full = self.raft.log().unsaved_bytes() >= batch_len_max;
-        self.store.is_syncing() && (is_late || is_next_full)
     }
 
     pub(crate) fn saved(&mut self, token: SaveToken, state: &State) {

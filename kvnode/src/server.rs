@@ -1,5 +1,5 @@
 //! The event loop around the node: one thread, one poll. `crate::turn` has the order of a turn, `environment` its steps on sockets. The loop
-//! blocks only in the poll and for the disk. Name lookups and background saves run on other threads.
+//! blocks only in the poll and for the disk. Name lookups run on another thread.
 
 mod accepting; // new connections, and the limit of their number
 mod certificates; // TLS
@@ -28,7 +28,6 @@ mod slow_turns; // where the slowest turns spent their time
 mod stream; // a socket with its buffers
 #[cfg(test)]
 mod turns; // tests of the loop
-mod waker; // other threads end the wait for events
 mod work_queues; // connections to read, to send on and to close
 
 use std::collections::BTreeMap;
@@ -130,8 +129,6 @@ pub(crate) struct Server {
     /// Refusals already logged, and when. A refused peer keeps reconnecting.
     refusals: BTreeMap<String, Instant>,
     resolver: Resolver,
-    /// A save may have finished in the background since the last `drive`.
-    is_woken: bool,
     seeds: Seeds,
     signals: Signals,
     signalled: Option<Signal>,
@@ -191,8 +188,7 @@ impl Server {
         node.certificate_until_s = certificates.as_ref().map(Certificates::valid_until_s);
         let own = node.hello(None);
         network.http_addrs.insert(own.node, own.http_addr);
-        let waker = waker::register(poll.registry(), WAKER).or_exit(Exit::Io, || "cannot create a waker")?;
-        node.replica.store.set_waker(waker.clone());
+        let waker = mio::Waker::new(poll.registry(), WAKER).or_exit(Exit::Io, || "cannot create a waker")?;
         let links = Links::new(LinkTimeouts { heartbeat: tick * heartbeat_ticks, election: tick * election_ticks }, seed);
         let mut server = Server {
             poll,
@@ -210,7 +206,6 @@ impl Server {
             greeting_slots: Default::default(),
             refusals: BTreeMap::new(),
             resolver: Resolver::new(waker),
-            is_woken: false,
             seeds: Seeds::new(seeds),
             signals,
             signalled: None,
@@ -300,7 +295,6 @@ impl Server {
             listener @ (CLIENT_LISTENER | PEER_LISTENER | HTTP_LISTENER) => self.listeners[listener.0].pending = true,
             SIGNALS => self.take_signals(),
             WAKER => {
-                self.is_woken = true;
                 while let Some(resolved) = self.resolver.take() {
                     self.links.resolved(&resolved.address, resolved.outcome);
                 }

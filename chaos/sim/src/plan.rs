@@ -78,7 +78,7 @@ pub struct Ticks {
 /// The duration of a disk's syncs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskPlan {
-    /// Syncs run in the background while the node goes on. Otherwise the node waits for them, as the real loop does, and handles no event.
+    /// The node goes on during a save, as a real one does while a save waits for disk space. Otherwise the node waits for them, as the real loop does, and handles no event.
     pub background_sync: bool,
     /// The shortest sync.
     pub sync_us_min: u64,

@@ -20,7 +20,7 @@ use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS};
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::snapshots;
-use crate::store::{HARD_STATE_LEN, SaveMode, Store, io_error};
+use crate::store::{HARD_STATE_LEN, Store, io_error};
 
 impl Store {
     /// Starts a snapshot of the state after `meta.last`. That entry is applied, and not older than the newest snapshot. Only one can be taken at a
@@ -118,7 +118,7 @@ impl Store {
         let fields = BatchFields::base(last, hard_state);
         self.poison_on_error(|store| {
             assert!(store.pending.is_none() && store.waiting.is_none(), "an installation while a save is under way");
-            store.put_batch(&fields, 0, SaveMode::Blocking)?;
+            store.put_batch(&fields, 0)?;
             store.current.file.sync().map_err(io_error(store.current.name, "sync"))
         })?;
         self.hard_state = hard_state;

@@ -2,10 +2,9 @@
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
-use std::task::Waker;
 
 use data::fake::{FakeDisk, FakeError};
-use data::{Disk, InitError, Options, RealDisk, SaveMode, SaveStatus, Store, StoreError, SyncStatus, init, read_identity};
+use data::{Disk, InitError, Options, RealDisk, SaveStatus, Store, StoreError, SyncStatus, init, read_identity};
 use raft::{EntryHeader, Index, Save, SaveToken};
 
 use crate::common::{Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, save, segments_in_use, vote};
@@ -371,33 +370,6 @@ fn the_log_works_on_a_real_disk() {
     })
     .expect("it can be listed");
     assert_eq!(batches, 1 + 198 + 1);
-}
-
-#[test]
-fn a_background_save_can_be_read_at_once_and_after_a_restart() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    init(&mut RealDisk::create(dir.path()).expect("it is empty"), &identity(), &first_entry()).expect("it is healthy");
-    let reopen = || Store::open(RealDisk::open(dir.path()).expect("it is there"), &identity(), SMALL).expect("the log is whole").0;
-    let entry_at = |index: u64| entry(1, &index.to_le_bytes().repeat(90));
-
-    let mut store = reopen();
-    store.set_waker(Waker::noop().clone());
-    for index in 2..100 {
-        let entry = entry_at(index);
-        let meta = EntryHeader::decode(&entry).expect("whole").meta(Index(index));
-        store.stage(Index(index), &[&entry]);
-        let save = Save { token: SaveToken(index), hard_state: vote(1, 1), commit_index: Index(1), entries: vec![meta] };
-        if index.is_multiple_of(5) {
-            assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
-            continue;
-        }
-        assert_eq!(store.save_with(&save, SaveMode::Background).expect("it is healthy"), SaveStatus::Pending);
-        store.evict(Index(index));
-        assert_eq!(store.entry(Index(index)).expect("it is there"), entry);
-        assert_eq!(store.poll_saved().expect("it is healthy"), Some(save.token), "the read has waited for the save");
-    }
-    drop(store);
-    assert_eq!(reopen().entries(Index(2), Index(99)).expect("they are there"), (2..100).flat_map(entry_at).collect::<Vec<u8>>());
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The order of effects when a save finishes in a later pass than it began.
 
-use data::FakeDisk;
 use raft::{AppendOutcome, EntryKind, NodeId, Term};
 use wire::{CallId, Op, Reply, SessionId};
 
@@ -8,16 +7,15 @@ use super::*;
 use crate::fixture::{Member, append, entry};
 use crate::{Bounds, ClientId};
 
-/// Records each acknowledged index, and whether a sync was running at that moment.
+/// Records each acknowledged index.
 struct Acknowledgements {
-    disk: FakeDisk,
-    sent: Vec<(Index, bool)>,
+    sent: Vec<Index>,
 }
 
 impl Outbox for Acknowledgements {
     fn send(&mut self, _: NodeId, message: &Message, _: &[u8]) {
         if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } = message {
-            self.sent.push((*match_index, self.disk.sync_is_held()));
+            self.sent.push(*match_index);
         }
     }
 
@@ -35,10 +33,10 @@ fn receive(follower: &mut Member, count: usize) {
     follower.node.peer_message(NodeId(2), message, &entries).expect("a good append");
 }
 
-/// A follower that is saving entry 1,002 in the background, and has received the next.
+/// A follower that has a pending save of entry 1,002, and has received the next.
 fn saving_follower() -> (Member, Acknowledgements) {
     let mut follower = Member::new();
-    let mut outbox = Acknowledgements { disk: follower.disk.clone(), sent: Vec::new() };
+    let mut outbox = Acknowledgements { sent: Vec::new() };
     receive(&mut follower, 1_000);
     follower.drive();
     follower.disk.hold_syncs(true);
@@ -50,74 +48,19 @@ fn saving_follower() -> (Member, Acknowledgements) {
 }
 
 #[test]
-fn an_entry_is_acknowledged_after_its_save_and_before_the_next_begins() {
+fn an_entry_is_acknowledged_only_after_its_save() {
     let (mut follower, mut outbox) = saving_follower();
     assert_eq!(outbox.sent, []);
     follower.disk.finish_sync();
     follower.node.drive(&mut outbox).unwrap();
-    assert_eq!(outbox.sent, [(Index(1_002), false)]);
+    assert_eq!(outbox.sent, [Index(1_002)]);
     assert!(follower.disk.sync_is_held());
 }
 
 #[test]
-fn entries_that_are_ready_to_be_applied_do_not_wait_for_the_next_save() {
-    let (mut follower, mut outbox) = saving_follower();
-    follower.disk.finish_sync();
-    follower.node.poll_save(&mut outbox).unwrap();
-    assert_eq!(follower.node.save_mode(1), SaveMode::Background);
-}
-
-#[test]
-fn a_save_runs_in_the_background_after_a_large_batch_but_not_after_a_small_one() {
-    for (count, mode) in [(1, SaveMode::Blocking), (1_000, SaveMode::Background)] {
-        let mut follower = Member::new();
-        receive(&mut follower, count);
-        follower.drive();
-        assert_eq!(follower.node.save_mode(1), mode);
-    }
-}
-
-#[test]
-fn many_entries_cause_a_background_save_only_on_a_leader() {
-    let modes = |member: Member| [BACKGROUND_ENTRIES_MIN - 1, BACKGROUND_ENTRIES_MIN].map(|count| member.node.save_mode(count));
-    assert_eq!(modes(Member::leader()), [SaveMode::Blocking, SaveMode::Background]);
-    assert_eq!(modes(Member::new()), [SaveMode::Blocking; 2]);
-}
-
-#[test]
-fn the_loop_waits_for_a_save_when_the_next_batch_is_full_or_a_whole_tick_has_passed() {
-    let (mut follower, _) = saving_follower();
-    let next_len = follower.node.raft().log().unsaved_bytes();
-    assert!(follower.node.replica.must_wait_for_save(next_len));
-    follower.tick(1);
-    assert!(!follower.node.replica.must_wait_for_save(next_len + 1));
-    follower.tick(1);
-    assert!(follower.node.replica.must_wait_for_save(next_len + 1));
-}
-
-#[test]
-fn old_files_are_freed_between_background_saves_and_saves_block_if_that_is_too_slow() {
-    let (mut follower, mut outbox) = saving_follower();
-    let first_snapshot = follower.disk.files().into_iter().find(|name| name.starts_with("snapshot/")).unwrap();
-    // Each save leaves a segment and a snapshot to free.
-    for _ in 0..50 {
-        follower.tick(1);
-        receive(&mut follower, 1_000);
-        follower.drive();
-        follower.disk.finish_sync();
-        follower.drive();
-        assert!(follower.disk.sync_is_held());
-    }
-    assert!(!follower.disk.files().contains(&first_snapshot));
-    follower.disk.finish_sync();
-    follower.node.poll_save(&mut outbox).unwrap();
-    assert_eq!(follower.node.save_mode(1), SaveMode::Blocking);
-}
-
-#[test]
 fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
-    let Member { mut node, disk, .. } = Member::leader();
-    let mut outbox = Acknowledgements { disk, sent: Vec::new() };
+    let Member { mut node, .. } = Member::leader();
+    let mut outbox = Acknowledgements { sent: Vec::new() };
     node.state = node.state.bounded(Bounds { deleted_keys_max: 1, ..Bounds::default() });
     for (seq, op) in (1..).zip([Op::Put { key: b"k", value: b"" }, Op::DeletePrefix { prefix: b"k" }]) {
         let mut command = Vec::new();

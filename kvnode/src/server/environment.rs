@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::Server;
 use super::connection::ListenerKind;
-use super::limits::{GAP_PASSES_MAX, POLL_AGAIN_AFTER, TURN_REQUEST_BYTES_MAX};
+use super::limits::{GAP_PASSES_MAX, POLL_AGAIN_AFTER};
 use super::slow_turns::{Step, Turn};
 use crate::exit::Failure;
 use crate::turn::{Environment, finish_work, turn};
@@ -22,29 +22,13 @@ impl Server {
         let mut times = sockets.times;
         self.log.flush();
         times.end_step(Step::Files);
-        if self.node.replica.must_wait_for_save(TURN_REQUEST_BYTES_MAX) {
-            self.wait_for_save()?;
-            times.end_step(Step::Sync);
-        }
         self.slow_turns.add(times);
         Ok(self.signalled)
     }
 
-    /// Drives the node until it has no work left and no save is running, without reading a socket.
+    /// Drives the node until it has no work left, without reading a socket.
     pub(super) fn finish_work(&mut self) -> Result<(), NodeError> {
-        loop {
-            finish_work(&mut Sockets::new(self, &mut Events::with_capacity(0)))?;
-            if !self.node.store().is_syncing() {
-                return Ok(());
-            }
-            self.wait_for_save()?;
-        }
-    }
-
-    /// The writer still wakes the next poll.
-    fn wait_for_save(&mut self) -> Result<(), NodeError> {
-        self.is_woken = true;
-        Ok(self.node.replica.store.wait_for_background()?)
+        finish_work(&mut Sockets::new(self, &mut Events::with_capacity(0)))
     }
 }
 
@@ -113,20 +97,11 @@ impl Environment for Sockets<'_> {
         Ok(())
     }
 
-    fn has_work(&mut self) -> bool {
-        self.server.is_woken || self.server.node.has_work()
-    }
-
     fn drive(&mut self) -> Result<(), NodeError> {
-        self.server.is_woken = false;
         let Server { node, network, .. } = self.server;
-        if node.store().is_syncing() {
-            node.poll_save(network)?; // `drive` does this too, but there its time would count as applying
-            self.times.end_step(Step::Files);
-        }
-        let synced_us = node.counters.blocking_syncs_us;
+        let synced_us = node.counters.syncs_us;
         node.drive(network)?;
-        self.times.add(Step::Sync, Duration::from_micros(node.counters.blocking_syncs_us - synced_us));
+        self.times.add(Step::Sync, Duration::from_micros(node.counters.syncs_us - synced_us));
         self.times.end_step(Step::Apply);
         Ok(())
     }
@@ -152,28 +127,8 @@ impl Environment for Sockets<'_> {
 mod tests {
     use std::io::Write;
 
-    use data::{SaveMode, SaveStatus};
-
     use super::*;
-    use crate::fixture::request_write;
     use crate::server::turns::{greeted_client, in_flight, server};
-
-    #[test]
-    fn the_log_can_be_sealed_at_a_stop_during_a_background_save() {
-        let dir = tempfile::tempdir().unwrap();
-        let (mut server, mut events) = (server(dir.path()), Events::with_capacity(8));
-        while !server.node.raft().is_leader() || server.node.has_work() {
-            server.turn(&mut events).unwrap();
-        }
-        request_write(&mut server.node);
-        // A sole voter would not choose this mode.
-        let save = server.node.replica.raft.take_ready().save.unwrap();
-        assert_eq!(server.node.replica.store.save_with(&save, SaveMode::Background).unwrap(), SaveStatus::Pending);
-
-        server.finish_work().unwrap();
-        assert!(server.node.store().needs_seal());
-        assert_eq!(server.node.state().last_applied(), server.node.raft().log().last());
-    }
 
     #[test]
     fn a_long_turn_reads_a_request_that_came_after_its_first_poll() {

@@ -2,10 +2,11 @@
 //! literal addresses never starts one.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::task::Waker;
 
 use address::Address;
+use mio::Waker;
 
 pub(crate) struct Resolved {
     pub(crate) address: Address,
@@ -14,7 +15,7 @@ pub(crate) struct Resolved {
 }
 
 pub(crate) struct Resolver {
-    waker: Waker,
+    waker: Arc<Waker>,
     sender: Sender<Resolved>,
     receiver: Receiver<Resolved>,
     busy: bool,
@@ -24,7 +25,7 @@ impl Resolver {
     /// `waker` wakes the poll when a lookup has finished.
     pub(crate) fn new(waker: Waker) -> Resolver {
         let (sender, receiver) = channel();
-        Resolver { waker, sender, receiver, busy: false }
+        Resolver { waker: Arc::new(waker), sender, receiver, busy: false }
     }
 
     /// Starts a lookup, unless one is running: then call it again later.
@@ -32,12 +33,12 @@ impl Resolver {
         if self.busy {
             return;
         }
-        let (address, sender, waker) = (address.clone(), self.sender.clone(), self.waker.clone());
+        let (address, sender, waker) = (address.clone(), self.sender.clone(), Arc::clone(&self.waker));
         let lookup = move || {
             let outcome = address.look_up();
             // The receiver may be gone when the node stops.
             let _ = sender.send(Resolved { address, outcome });
-            waker.wake();
+            let _ = waker.wake();
         };
         // If no thread can be started, the next dial asks again.
         self.busy = std::thread::Builder::new().name("resolver".to_owned()).stack_size(256 << 10).spawn(lookup).is_ok();

@@ -86,8 +86,9 @@ fn a_dead_peer_is_logged_once_when_lost_and_once_when_it_returns() {
 }
 
 #[test]
-fn a_node_with_small_batches_has_one_thread() {
+fn a_node_under_load_has_one_thread() {
     let cluster = Cluster::start(3);
+    cluster.kvcli("bench --clients 64 --keys 10 --value-size 32768 --seconds 1".split(' '));
     let load = Load::start(&cluster.endpoints(), 8);
     for _ in 0..10 {
         load.wait_progress(20);

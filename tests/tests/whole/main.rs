@@ -5,7 +5,6 @@ mod acknowledged; // no acknowledged write is lost or done twice, whichever node
 mod addresses; // addresses with a zone, that appear late, or that have all changed
 mod apply_trace; // `--apply-trace`
 mod attacks; // what an outsider can do, with and without TLS
-mod background_saves; // faults of the thread that writes the log
 mod backpressure; // clients that send requests and do not read replies
 mod backups; // `kvcli backup`, and a new cluster from it
 mod bad_input; // invalid input is reported, and nothing is lost
