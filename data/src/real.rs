@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -31,15 +31,16 @@ const FILE_MODE: u32 = 0o600;
 pub struct RealDisk {
     dir: PathBuf,
     writable: bool,
-    saves: Rc<Saves>,
+    shared: Rc<Shared>,
 }
 
 /// Shared by a directory and its open files.
 #[derive(Debug, Default)]
-struct Saves {
+struct Shared {
     last_duration: Cell<Duration>,
     /// From the last closed segment, for the next one.
     free_buffer: RefCell<WriteBuffer>,
+    on_read: RefCell<Option<Weak<dyn Fn()>>>,
 }
 
 impl RealDisk {
@@ -70,6 +71,11 @@ impl RealDisk {
         RealDisk::open(&dir)
     }
 
+    /// Calls `callback` before each read, until the caller drops it. So the thread that loads a directory can do other work in between.
+    pub fn on_read(&self, callback: &Rc<dyn Fn()>) {
+        self.shared.on_read.replace(Some(Rc::downgrade(callback)));
+    }
+
     /// Removes the permissions of other users that an older version has left. Returns whether there were any.
     pub fn restrict(&self) -> io::Result<bool> {
         const OURS: [&str; 5] = [IDENTITY, LOCK, LOG_DIR, SNAPSHOT_DIR, STARTS];
@@ -98,7 +104,7 @@ impl RealDisk {
         if !fs::metadata(dir)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
-        Ok(RealDisk { dir: dir.to_owned(), writable, saves: Rc::default() })
+        Ok(RealDisk { dir: dir.to_owned(), writable, shared: Rc::default() })
     }
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
@@ -106,7 +112,7 @@ impl RealDisk {
             file: options.open(self.path(path))?,
             direct: RefCell::default(),
             write_time: Cell::default(),
-            saves: self.saves.clone(),
+            shared: self.shared.clone(),
         }))
     }
 
@@ -154,7 +160,7 @@ impl Disk for RealDisk {
     }
 
     fn last_sync_us(&self) -> u64 {
-        u64::try_from(self.saves.last_duration.get().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(self.shared.last_duration.get().as_micros()).unwrap_or(u64::MAX)
     }
 }
 
@@ -165,25 +171,28 @@ struct RealFile {
     direct: RefCell<Option<DirectWriter>>,
     /// A direct write waits for the disk, so its time counts as part of the next sync.
     write_time: Cell<Duration>,
-    saves: Rc<Saves>,
+    shared: Rc<Shared>,
 }
 
 impl RealFile {
     fn new_writer(&self) -> DirectWriter {
-        DirectWriter::new(&self.file, self.saves.free_buffer.take())
+        DirectWriter::new(&self.file, self.shared.free_buffer.take())
     }
 }
 
 impl Drop for RealFile {
     fn drop(&mut self) {
         if let Some(writer) = self.direct.take() {
-            self.saves.free_buffer.replace(writer.into_buffer());
+            self.shared.free_buffer.replace(writer.into_buffer());
         }
     }
 }
 
 impl File for RealFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        if let Some(callback) = self.shared.on_read.borrow().as_ref().and_then(Weak::upgrade) {
+            callback();
+        }
         let mut read = 0;
         while read < buf.len() {
             match self.file.read_at(&mut buf[read..], offset + read as u64) {
@@ -234,7 +243,7 @@ impl File for RealFile {
     fn sync(&self) -> io::Result<()> {
         let start = Instant::now();
         let result = self.file.sync_data(); // fdatasync also syncs a changed length
-        self.saves.last_duration.set(self.write_time.take() + start.elapsed());
+        self.shared.last_duration.set(self.write_time.take() + start.elapsed());
         result
     }
 }
@@ -252,12 +261,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = RealDisk::open(dir.path()).unwrap();
         disk.create("first").unwrap().write_tail(0, &[b"old bytes"]).unwrap();
-        assert!(disk.saves.free_buffer.borrow().blocks().starts_with(b"old bytes"));
+        assert!(disk.shared.free_buffer.borrow().blocks().starts_with(b"old bytes"));
 
         let next = disk.create("next").unwrap();
         next.write_at(0, b"ne").unwrap();
         next.write_tail(2, &[b"w"]).unwrap();
-        assert!(disk.saves.free_buffer.borrow().blocks().is_empty());
+        assert!(disk.shared.free_buffer.borrow().blocks().is_empty());
         assert!(fs::read(dir.path().join("next")).unwrap().starts_with(b"new\0\0\0"));
     }
 

@@ -104,8 +104,8 @@ pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, Ope
 }
 
 /// Repairs the end of the log and makes it durable. New segments get the length `segment_len`.
-pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, survey: Survey, segment_len: u64) -> Result<Recovery, OpenError> {
-    let Survey { log, found, holds_snapshot } = survey;
+pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u64) -> Result<Recovery, OpenError> {
+    let Survey { log, found, holds_snapshot } = survey(disk, cluster_id)?;
     let LogSurvey { replay, oldest, last: LastBatch { name, size, salt, offset, bytes }, torn } = log;
     let mut spare = open_spare(disk, cluster_id, name.next(), next_segment_len(segment_len, size))?;
     // The survey has read only its header. Verify the newest snapshot before deleting an older one or replacing the log by it. Otherwise a damaged
@@ -157,15 +157,15 @@ fn remove_garbage(disk: &mut dyn Disk) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// What [`survey`] has read, before anything is written. It holds no file, so it can be sent between threads.
-pub struct Survey {
+/// What [`survey`] has read, before anything is written.
+struct Survey {
     log: LogSurvey,
     found: SnapshotFiles,
     holds_snapshot: bool,
 }
 
 /// Reads and checks the whole log, and the header of the newest snapshot: the slow part of opening a store. It changes nothing.
-pub fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Survey, OpenError> {
+fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Survey, OpenError> {
     let found = snapshots::survey(disk, cluster_id)?;
     let mut log = survey_log(disk, cluster_id)?;
     let holds_snapshot = log.replay.settle_base(found.newest.map(|newest| newest.meta.last), log.oldest)?;

@@ -100,16 +100,6 @@ pub(crate) fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Snaps
     Ok(SnapshotFiles { newest, leftovers, has_dir: true })
 }
 
-/// Like [`Store::load_snapshot`](crate::Store::load_snapshot), before the store is open. It changes nothing.
-pub fn load_newest_snapshot(
-    disk: &mut dyn Disk,
-    cluster_id: ClusterId,
-    mut each: impl FnMut(&[u8]),
-) -> Result<Option<SnapshotMeta>, OpenError> {
-    let Some(SnapshotInfo { meta, .. }) = survey(disk, cluster_id)?.newest else { return Ok(None) };
-    load(disk, cluster_id, meta.last, |_, content| each(content)).map(|()| Some(meta))
-}
-
 /// Reads the header of a complete snapshot.
 fn read_info(disk: &mut dyn Disk, cluster_id: ClusterId, last: EntryId) -> Result<SnapshotInfo, OpenError> {
     let path = snapshot_path(last);

@@ -17,7 +17,7 @@ use crate::free_segments::{FreeSegments, Recycling};
 use crate::garbage::Garbage;
 use crate::identity::Identity;
 use crate::limits::{BATCH_BODY_LEN_MAX, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT, READ_AHEAD_LEN_MAX, READ_LEN_MAX};
-use crate::recovery::{Recovered, Recovery, Survey, recover, survey};
+use crate::recovery::{Recovered, Recovery, recover};
 use crate::segment::{Place, SEGMENT_HEADER_LEN, Segment, next_segment_len, segment_len};
 use crate::segment_name::SegmentName;
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
@@ -108,21 +108,10 @@ struct DeferredSave {
 impl Store {
     /// Opens a log created by `init`: reads all of it, repairs its end after a crash, and makes that durable.
     pub fn open(mut disk: impl Disk + 'static, identity: &Identity, options: Options) -> Result<(Store, Recovered), OpenError> {
-        let survey = survey(&mut disk, identity.cluster_id)?;
-        Store::open_surveyed(disk, identity, options, survey)
-    }
-
-    /// Like `open`, for a log that was read already. The directory must not have changed since.
-    pub fn open_surveyed(
-        mut disk: impl Disk + 'static,
-        identity: &Identity,
-        options: Options,
-        survey: Survey,
-    ) -> Result<(Store, Recovered), OpenError> {
         let cluster_id = identity.cluster_id;
         let segment_len = segment_len(options.max_log_bytes.unwrap_or(LOG_BYTES_DEFAULT));
         let Recovery { mut recovered, places, sealed, oldest, current, used, spare, free, snapshots, holds_snapshot, mut coverage } =
-            recover(&mut disk, cluster_id, survey, segment_len)?;
+            recover(&mut disk, cluster_id, segment_len)?;
         if recovered.snapshot.is_some() && !holds_snapshot {
             coverage.mark("an interrupted installation is finished at start");
         }

@@ -41,7 +41,6 @@ mod memory; // the default of `--max-data-bytes`
 mod notify; // messages to the service manager
 mod port_owner; // which process uses a port
 mod program; // subcommands and exit codes
-mod read_ahead; // a snapshot on its way from the thread that reads it
 mod recover; // `kvnode recover`
 mod restore; // `kvnode restore`
 mod run; // `kvnode run`

@@ -206,8 +206,3 @@ pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
 
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;
-
-/// Length of a buffer for reading a snapshot ahead. From 128 KiB on, glibc would map each separately, and not reuse its memory.
-pub(crate) const READ_AHEAD_PIECE_LEN: usize = 64 << 10;
-/// Number of these buffers. They hold some 10 ms of work, which bridges a time slice of another thread. More were not faster.
-pub(crate) const READ_AHEAD_PIECES_MAX: usize = 64;

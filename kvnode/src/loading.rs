@@ -1,15 +1,15 @@
-//! Refuses clients while a node loads its data, so that they can tell it from a stopped one. The event loop needs the state, so a thread does this;
-//! it ends before the loop starts, and shares only the listening sockets with it. It also asks the service manager to wait.
+//! Refuses clients while a node loads its data, so that they can tell it from a stopped one, and asks the service manager to wait. The event loop
+//! needs the state, so until it starts this runs between reads of the disk. It never blocks.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::net::UnixStream;
-use std::thread::{self, JoinHandle};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use data::RealDisk;
 use tls::Socket;
 use wire::{Refused, RefusedReason};
 
@@ -17,20 +17,33 @@ use crate::notify;
 use crate::server::{Certificates, Response};
 
 /// If a node starts faster than this, its first clients just wait: a refusal would delay them longer.
-const QUIET_MS: u16 = 200;
-/// Refused connections that stay open. Closing one with unread input would send a reset, and the refusal could be lost.
-const HELD_MAX: usize = 64;
-/// The others wait while an HTTP request is read.
+const QUIET: Duration = Duration::from_millis(200);
+/// Time for loading between two looks at the sockets.
+const ANSWER_EVERY: Duration = Duration::from_millis(10);
+/// Connections that are accepted at once, that wait for their request, and that stay open after their answer.
+const CONNECTIONS_MAX: usize = 64;
+/// An HTTP client that has sent no request after this time is refused.
 const REQUEST_MAX: Duration = Duration::from_secs(1);
-
 /// How often the service manager is told that the node still loads. It waits for twice as long.
-const TELL_EVERY_MS: u16 = 60_000;
+const TELL_EVERY_US: u32 = 60_000_000;
 
-/// Refuses clients until it is dropped.
 pub(crate) struct Loading {
-    /// Closed to end the thread.
-    end: Option<UnixStream>,
-    thread: Option<JoinHandle<()>>,
+    clients: TcpListener,
+    http: Option<TcpListener>,
+    certificates: Option<Certificates>,
+    message: String,
+    probes: Vec<Probe>,
+    /// Closing a connection with unread input would send a reset, and its answer could be lost.
+    answered: VecDeque<Socket<TcpStream>>,
+    answer_at: Instant,
+    tell_at: Instant,
+}
+
+/// An HTTP connection whose request is being read.
+struct Probe {
+    socket: Socket<TcpStream>,
+    request: Vec<u8>,
+    accepted_at: Instant,
 }
 
 impl Loading {
@@ -42,93 +55,91 @@ impl Loading {
         certificates: Option<Certificates>,
     ) -> io::Result<Loading> {
         let copy = |socket: BorrowedFd<'_>| socket.try_clone_to_owned().map(TcpListener::from);
-        let (clients, http) = (copy(clients.as_fd())?, http.map(|http| copy(http.as_fd())).transpose()?);
-        let (end, ended) = UnixStream::pair()?;
-        let message = format!("{name} is loading its data");
-        let thread = thread::Builder::new()
-            .name("loading".to_owned())
-            .spawn(move || refuse(&clients, http.as_ref(), &ended, &message, certificates.as_ref()))?;
-        Ok(Loading { end: Some(end), thread: Some(thread) })
+        Ok(Loading {
+            clients: copy(clients.as_fd())?,
+            http: http.map(|http| copy(http.as_fd())).transpose()?,
+            certificates,
+            message: format!("{name} is loading its data"),
+            probes: Vec::new(),
+            answered: VecDeque::new(),
+            answer_at: Instant::now() + QUIET,
+            tell_at: Instant::now(),
+        })
     }
-}
 
-impl Drop for Loading {
-    fn drop(&mut self) {
-        self.end = None;
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join(); // a panic there has ended the process
-        }
+    /// Answers whenever the disk is read, until the result is dropped.
+    pub(crate) fn between_reads_of(self, disk: &RealDisk) -> Rc<dyn Fn()> {
+        let loading = RefCell::new(self);
+        let answer: Rc<dyn Fn()> = Rc::new(move || loading.borrow_mut().answer());
+        disk.on_read(&answer);
+        answer
     }
-}
 
-fn refuse(clients: &TcpListener, http: Option<&TcpListener>, ended: &UnixStream, message: &str, certificates: Option<&Certificates>) {
-    let mut refusal = Vec::new();
-    if certificates.is_none() {
-        wire::encode_refused(&Refused { reason: RefusedReason::Loading, message: message.to_owned() }, &mut refusal);
-    }
-    let mut held: VecDeque<TcpStream> = VecDeque::new();
-    if !matches!(poll(&mut [PollFd::new(ended.as_fd(), PollFlags::POLLIN)], PollTimeout::from(QUIET_MS)), Ok(0)) {
-        return;
-    }
-    let mut tell_at = Instant::now();
-    loop {
-        if tell_at <= Instant::now() {
-            notify::loading(message, 2 * 1000 * u32::from(TELL_EVERY_MS));
-            tell_at = Instant::now() + Duration::from_millis(TELL_EVERY_MS.into());
-        }
-        let sockets = [Some(ended.as_fd()), Some(clients.as_fd()), http.map(AsFd::as_fd)];
-        let mut ready: Vec<PollFd<'_>> = sockets.into_iter().flatten().map(|socket| PollFd::new(socket, PollFlags::POLLIN)).collect();
-        if poll(&mut ready, PollTimeout::from(TELL_EVERY_MS)).is_err() || ready[0].any().unwrap_or(true) {
+    fn answer(&mut self) {
+        let now = Instant::now();
+        if now < self.answer_at {
             return;
         }
-        let (listener, is_http) = match http {
-            Some(http) if !ready[1].any().unwrap_or(true) => (http, true),
-            _ => (clients, false),
-        };
-        match listener.accept() {
-            Ok((mut client, _)) => {
-                // A short answer always fits into the kernel's empty buffer, unless the connection is broken.
-                let _ = client.set_nonblocking(true).and_then(|()| match is_http {
-                    true => respond(&client, ended, certificates, message),
-                    false => client.write_all(&refusal),
-                });
-                let _ = client.shutdown(Shutdown::Write);
-                held.push_back(client);
-                if held.len() > HELD_MAX {
-                    held.pop_front();
-                }
-            }
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted | ErrorKind::ConnectionAborted) => {}
-            Err(_) => return, // out of file descriptors: the event loop will handle that
+        if self.tell_at <= now {
+            notify::loading(&self.message, 2 * TELL_EVERY_US);
+            self.tell_at = now + Duration::from_micros(TELL_EVERY_US.into());
+        }
+        self.refuse_clients();
+        self.answer_probes(now);
+        self.answer_at = Instant::now() + ANSWER_EVERY;
+    }
+
+    fn refuse_clients(&mut self) {
+        let mut refusal = Vec::new();
+        if self.certificates.is_none() {
+            wire::encode_refused(&Refused { reason: RefusedReason::Loading, message: self.message.clone() }, &mut refusal);
+        }
+        for client in accept(&self.clients, CONNECTIONS_MAX) {
+            self.send(Socket::Plain(client), &refusal);
+        }
+    }
+
+    fn answer_probes(&mut self, now: Instant) {
+        let Some(http) = &self.http else { return };
+        for client in accept(http, CONNECTIONS_MAX - self.probes.len()) {
+            let socket = match &self.certificates {
+                Some(certificates) => certificates.accept(client, true),
+                None => Ok(Socket::Plain(client)),
+            };
+            self.probes.extend(socket.map(|socket| Probe { socket, request: Vec::new(), accepted_at: now }));
+        }
+        for Probe { socket, request, .. } in self.probes.extract_if(.., |probe| probe.read(now)).collect::<Vec<_>>() {
+            // A node that loads its data must not be restarted: then it would begin again.
+            let is_livez = request.split(|byte| *byte == b' ').nth(1) == Some(b"/livez");
+            let response = Response::text(if is_livez { "200 OK" } else { "503 Service Unavailable" }, &self.message);
+            let mut out = Vec::new();
+            response.with("Retry-After: 1").write(!request.starts_with(b"HEAD "), true, &mut out);
+            self.send(socket, &out);
+        }
+    }
+
+    fn send(&mut self, mut socket: Socket<TcpStream>, answer: &[u8]) {
+        // A short answer always fits into the kernel's empty buffer, unless the connection is broken.
+        let _ = socket.write_all(answer).and_then(|()| socket.tcp().shutdown(Shutdown::Write));
+        self.answered.push_back(socket);
+        if self.answered.len() > CONNECTIONS_MAX {
+            self.answered.pop_front();
         }
     }
 }
 
-/// A node that loads its data must not be restarted: then it would begin again.
-fn respond(client: &TcpStream, ended: &UnixStream, certificates: Option<&Certificates>, message: &str) -> io::Result<()> {
-    let mut socket = certificates.map_or(Ok(Socket::Plain(client)), |certificates| certificates.accept(client, true))?;
-    let (mut request, mut len, began) = ([0; "HEAD /livez ".len()], 0, Instant::now());
-    // Without a request it gets a refusal.
-    while len < request.len()
-        && let Some(left) = REQUEST_MAX.checked_sub(began.elapsed())
-    {
-        match socket.read(&mut request[len..]) {
-            Ok(count @ 1..) => len += count,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                let mut ready = [ended.as_fd(), client.as_fd()].map(|socket| PollFd::new(socket, PollFlags::POLLIN));
-                poll(&mut ready, PollTimeout::try_from(left).unwrap_or(PollTimeout::ZERO))?;
-                if ready[0].any().unwrap_or(true) {
-                    break; // the event loop must not wait for a silent client
-                }
-            }
-            Ok(0) | Err(_) => break,
-        }
+impl Probe {
+    /// Reads what has arrived of method and path. Returns whether the answer is due.
+    fn read(&mut self, now: Instant) -> bool {
+        let missing = "HEAD /livez ".len() - self.request.len();
+        let read = (&mut self.socket).take(missing as u64).read_to_end(&mut self.request);
+        self.accepted_at + REQUEST_MAX <= now || !read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     }
-    let is_livez = request.split(|byte| *byte == b' ').nth(1) == Some(b"/livez");
-    let response = Response::text(if is_livez { "200 OK" } else { "503 Service Unavailable" }, message);
-    let mut out = Vec::new();
-    response.with("Retry-After: 1").write(!request.starts_with(b"HEAD "), true, &mut out);
-    socket.write_all(&out)
+}
+
+/// The waiting connections, in non-blocking mode.
+fn accept(listener: &TcpListener, count_max: usize) -> Vec<TcpStream> {
+    listener.incoming().take(count_max).map_while(Result::ok).filter(|client| client.set_nonblocking(true).is_ok()).collect()
 }
 
 #[cfg(test)]
@@ -139,25 +150,39 @@ mod tests {
 
     use super::*;
 
+    /// Reads a disk until the client has finished.
+    fn load_during(loading: Loading, client: impl FnOnce() + Send) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = RealDisk::open(dir.path()).unwrap();
+        let (_loading, file) = (loading.between_reads_of(&disk), data::Disk::create(&mut disk, "file").unwrap());
+        std::thread::scope(|scope| {
+            let client = scope.spawn(client);
+            while !client.is_finished() {
+                file.read_at(0, &mut [0]).unwrap();
+            }
+        });
+    }
+
     #[test]
     fn clients_are_refused_while_a_node_loads_its_data_and_accepted_afterwards() {
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
         let address = listener.local_addr().unwrap();
         let loading = Loading::begin(&listener, Some(&http), "n1", None).unwrap();
-        let mut bytes = Vec::new();
-        TcpStream::connect(address).unwrap().read_to_end(&mut bytes).unwrap();
-        let mut frames = FrameBuffer::new(HELLO_BODY_LEN_MAX);
-        frames.push(&bytes);
-        let refused = wire::decode_welcome(frames.next().unwrap().unwrap()).unwrap().unwrap_err();
-        assert_eq!((refused.reason, refused.message.as_str()), (RefusedReason::Loading, "n1 is loading its data"));
-        for (request, status) in [("GET /livez HTTP/1.1\r\n\r\n", "200 "), ("GET /readyz HTTP/1.1\r\n\r\n", "503 "), ("", "503 ")] {
-            let (mut stream, mut answer) = (TcpStream::connect(http.local_addr().unwrap()).unwrap(), String::new());
-            stream.write_all(request.as_bytes()).unwrap();
-            stream.read_to_string(&mut answer).unwrap();
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.ends_with("n1 is loading its data\n"), "{answer}");
-        }
-        drop(loading);
+        load_during(loading, || {
+            let mut bytes = Vec::new();
+            TcpStream::connect(address).unwrap().read_to_end(&mut bytes).unwrap();
+            let mut frames = FrameBuffer::new(HELLO_BODY_LEN_MAX);
+            frames.push(&bytes);
+            let refused = wire::decode_welcome(frames.next().unwrap().unwrap()).unwrap().unwrap_err();
+            assert_eq!((refused.reason, refused.message.as_str()), (RefusedReason::Loading, "n1 is loading its data"));
+            for (request, status) in [("GET /livez HTTP/1.1\r\n\r\n", "200 "), ("GET /readyz HTTP/1.1\r\n\r\n", "503 "), ("", "503 ")] {
+                let (mut stream, mut answer) = (TcpStream::connect(http.local_addr().unwrap()).unwrap(), String::new());
+                stream.write_all(request.as_bytes()).unwrap();
+                stream.read_to_string(&mut answer).unwrap();
+                assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.ends_with("n1 is loading its data\n"), "{answer}");
+            }
+        });
         let _client = TcpStream::connect(address).unwrap();
         assert!(listener.accept().is_ok());
     }
@@ -171,10 +196,12 @@ mod tests {
         let certificates = Certificates::load(tls::Files { cert, key, ca }, "n1", false).unwrap();
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
-        let _loading = Loading::begin(&listener, Some(&http), "n1", Some(certificates.clone())).unwrap();
-        let mut probe = certificates.client().connect(TcpStream::connect(http.local_addr().unwrap()).unwrap(), "n1").unwrap();
-        probe.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
-        let answer = io::read_to_string(probe).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+        let loading = Loading::begin(&listener, Some(&http), "n1", Some(certificates.clone())).unwrap();
+        load_during(loading, || {
+            let mut probe = certificates.client().connect(TcpStream::connect(http.local_addr().unwrap()).unwrap(), "n1").unwrap();
+            probe.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
+            let answer = io::read_to_string(probe).unwrap();
+            assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+        });
     }
 }

@@ -35,7 +35,7 @@ impl Survivor {
         mut applied: impl FnMut(&State, &[u8], &Applied),
     ) -> Result<Survivor, NodeError> {
         let (mut store, recovered) = Store::open(disk, identity, Options::default())?;
-        let mut state = load(|each| store.load_snapshot(each), level_max)?.bounded(bounds);
+        let mut state = load(&mut store, level_max)?.bounded(bounds);
         for index in state.last_applied().index.0 + 1..=store.last_index().0 {
             let entry = store.entry(Index(index))?;
             let change = loop {

@@ -1,7 +1,7 @@
 //! The whole node: the replicated state, the replica that agrees with others on the log, and the pending requests. Inputs are methods; `drive` sends,
 //! saves and replies. It has no socket and no clock: the caller passes monotonic time.
 
-use data::{OpenError, Recovered, SnapshotMeta, Store};
+use data::{Recovered, Store};
 use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::command::{ClusterLevel, Member};
 use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
@@ -43,24 +43,7 @@ struct Report {
 impl Node {
     /// Starts from what `Store::open` returned. The first turn applies the entries known to be committed.
     pub fn new(config: NodeConfig, recovered: Recovered, mut store: Store, now_us: u64) -> Result<Node, NodeError> {
-        let state = load(|each| store.load_snapshot(each), config.level_max)?;
-        Node::with_state(config, recovered, store, state, now_us)
-    }
-
-    /// Like `new`, with the state that `load` has returned.
-    pub(crate) fn with_state(
-        config: NodeConfig,
-        recovered: Recovered,
-        mut store: Store,
-        state: State,
-        now_us: u64,
-    ) -> Result<Node, NodeError> {
-        assert_eq!(
-            state.position,
-            recovered.snapshot.map(|newest| newest.meta).unwrap_or_default(),
-            "the state is not that of the newest snapshot"
-        );
-        let mut state = state.bounded(config.bounds);
+        let mut state = load(&mut store, config.level_max)?.bounded(config.bounds);
         let applied = state.last_applied().index;
         let mut memberships = Vec::new();
         for meta in recovered.entries.iter().filter(|meta| meta.kind == EntryKind::Membership && applied < meta.index) {
@@ -341,14 +324,11 @@ impl Node {
     }
 }
 
-/// Loads the state from the node's own snapshot, if there is one. `read` is like `Store::load_snapshot`.
-pub(crate) fn load(
-    read: impl FnOnce(&mut dyn FnMut(&[u8])) -> Result<Option<SnapshotMeta>, OpenError>,
-    level_max: u16,
-) -> Result<State, NodeError> {
+/// Loads the state from the node's own snapshot, if there is one.
+pub(crate) fn load(store: &mut Store, level_max: u16) -> Result<State, NodeError> {
     let mut loading = Loading::new(level_max);
     let mut loaded = Ok(());
-    let meta = read(&mut |content| {
+    let meta = store.load_snapshot(|content| {
         if loaded.is_ok() {
             loaded = loading.push(content);
         }

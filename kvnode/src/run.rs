@@ -5,15 +5,14 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::thread::{self, Scope};
 use std::time::Instant;
 
 use crate::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use address::Address;
-use data::{Identity, OpenError, Options, RealDisk, SnapshotDamage, SnapshotFault, Store, Survey};
+use data::{Identity, OpenError, Options, SnapshotDamage, SnapshotFault, Store};
 use flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use raft::{ClusterId, Incarnation};
+use raft::Incarnation;
 use wire::{DecodeError, LEVEL_MAX, SessionId};
 
 use crate::apply_trace::ApplyTrace;
@@ -23,17 +22,13 @@ use crate::init::{joined, lock, open_disk, read_identity};
 use crate::join::invitation;
 use crate::loading::Loading;
 use crate::logging::Log;
-use crate::node::load;
 use crate::server::{Certificates, Listener, Parts, Server, fatal};
 use crate::settings::exposed;
 use crate::signals::{OnHangup, Signals};
-use crate::state::State;
-use crate::{first_admin, logging, memory, notify, port_owner, read_ahead};
+use crate::{first_admin, logging, memory, notify, port_owner};
 
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
-/// With less memory than this, in bytes, no threads read the files. Each would take 64 MiB of address space for its malloc arena, and the state is small anyway.
-const READING_THREADS_MEMORY_MIN: u64 = 1 << 30;
 
 /// Where a node listens, the addresses that it announces, and those of `--peer`.
 pub(crate) struct Addresses {
@@ -166,8 +161,9 @@ pub(crate) fn start(
     }
 
     let loading = Loading::begin(&listeners[0].socket, listeners.get(2).map(|http| &http.socket), &identity.name, certificates.clone())
-        .or_exit(Exit::Io, || "cannot start a thread")?;
+        .or_exit(Exit::Io, || "cannot use the listening sockets")?;
     let disk = open_disk(dir)?;
+    let loading = loading.between_reads_of(&disk);
     match disk.restrict() {
         Ok(false) => {}
         Ok(true) => tracing::warn!("other users could read {}; their permissions were removed", dir.display()),
@@ -180,8 +176,7 @@ pub(crate) fn start(
     };
     let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes { Some(bytes) } else { None };
     let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
-    let (survey, state) = read_log_and_snapshot(dir, identity.cluster_id, memory)?;
-    let opened = Store::open_surveyed(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() }, survey);
+    let opened = Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
     let (first, last) = (recovered.base.index.next(), recovered.entries.last().map_or(recovered.base, |meta| meta.id()));
     let [incarnation, seed, link_seed, session @ ..] = random()?;
@@ -203,7 +198,7 @@ pub(crate) fn start(
         max_log_entries: tuning.max_log_entries,
         bounds: Bounds::default(),
     };
-    let mut node = Node::with_state(config, recovered, store, state, 0).map_err(|error| load_failure(dir, &error))?;
+    let mut node = Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
     if audit.is_some() {
         node.keep_audit();
     }
@@ -237,41 +232,6 @@ pub(crate) fn start(
     notify::ready(&format!("{} waits for a leader", identity.name));
     ready(client_socket);
     Ok(Started::Running { server: Box::new(server), _lock: lock })
-}
-
-/// Reads the log and the snapshot at the same time if there is enough memory, and changes nothing.
-fn read_log_and_snapshot(dir: &Path, cluster_id: ClusterId, memory: Option<u64>) -> Result<(Survey, State), Failure> {
-    let read_log = || data::survey(&mut open_disk(dir)?, cluster_id).map_err(|error| open_failure(dir, &error));
-    let read_snapshot = move |each: &mut dyn FnMut(&[u8])| {
-        let mut disk = RealDisk::open(dir).map_err(|source| OpenError::Io { file: String::new(), source })?;
-        data::load_newest_snapshot(&mut disk, cluster_id, each)
-    };
-    let failure = |error| load_failure(dir, &error);
-    if memory.is_some_and(|bytes| bytes < READING_THREADS_MEMORY_MIN) {
-        return Ok((read_log()?, load(read_snapshot, LEVEL_MAX).map_err(failure)?));
-    }
-    thread::scope(|scope| {
-        let (sender, receiver) = read_ahead::channel();
-        let join_log = spawn(scope, "log", read_log)?;
-        let join_snapshot = spawn(scope, "snapshot", move || read_snapshot(&mut |content| sender.send(content)))?;
-        let receive = |each: &mut dyn FnMut(&[u8])| {
-            receiver.for_each(each);
-            join_snapshot()
-        };
-        // This thread builds the state: the event loop would not reuse memory from the malloc arena of another.
-        let state = load(receive, LEVEL_MAX);
-        Ok((join_log()?, state.map_err(failure)?))
-    })
-}
-
-/// Starts a thread. Returns a function that waits for its result.
-fn spawn<'a, T: Send + 'a>(
-    scope: &'a Scope<'a, '_>,
-    name: &str,
-    work: impl FnOnce() -> T + Send + 'a,
-) -> Result<impl FnOnce() -> T, Failure> {
-    let thread = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, work).or_exit(Exit::Io, || "cannot start a thread")?;
-    Ok(|| thread.join().expect("a panic there has ended the process"))
 }
 
 /// A running node, or a request to stop that came first.

@@ -110,8 +110,7 @@ fn fields(first_index: u64, last_entry_term: u64, term: u64) -> BatchFields {
 }
 
 fn survey_and_recover(disk: &mut dyn Disk) -> Result<Recovery, OpenError> {
-    let survey = survey(disk, CLUSTER)?;
-    recover(disk, CLUSTER, survey, 4096)
+    recover(disk, CLUSTER, 4096)
 }
 
 #[test]

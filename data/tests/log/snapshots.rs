@@ -55,22 +55,6 @@ pub(crate) fn transfer(from: &mut Store, to: &mut Store, piece_len: usize) -> Sn
 }
 
 #[test]
-fn the_newest_snapshot_can_be_loaded_before_the_store_is_open() {
-    let mut log = Log::new();
-    let load = |mut disk: data::FakeDisk| {
-        let mut content = Vec::new();
-        let meta = data::load_newest_snapshot(&mut disk, identity().cluster_id, |piece| content.extend_from_slice(piece));
-        (meta.expect("it is whole"), content)
-    };
-    assert_eq!(load(log.disk.clone()), (None, Vec::new()));
-    for (index, content) in [(2, b"older"), (3, b"newer")] {
-        log.append(b"value");
-        let taken = take(&mut log.store, id(index, 1), content);
-        assert_eq!(load(log.disk.clone()), (Some(taken.meta), content.to_vec()));
-    }
-}
-
-#[test]
 fn a_restart_finds_the_snapshot_and_the_log_after_it() {
     let mut log = Log::new();
     for _ in 0..9 {
