@@ -16,7 +16,7 @@ mod point; // what is measured
 mod probe; // the speed of disk and loopback
 mod process; // a server of another store
 mod redis; // its processes and its protocol
-mod report; // what is printed, and written to docs/PERFORMANCE.md
+mod report; // what is printed, and written to docs/performance.md
 mod slow_turns; // what slow calls have waited for
 
 use anyhow::{Result, bail};
