@@ -4,15 +4,14 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
+use tests::{place, programs};
 
-const KVCLI: &str = env!("CARGO_BIN_EXE_kvcli");
 /// The time limit of conditions that usually take a fraction of it.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -25,13 +24,11 @@ struct Place {
 
 impl Place {
     fn new() -> Place {
-        kvnode_is_built();
-        let dir = |prefix| TempDir::with_prefix_in(prefix, env!("CARGO_TARGET_TMPDIR")).unwrap();
-        Place { dir: dir("demo-"), state: dir("state-") }
+        Place { dir: place::directory(), state: place::directory() }
     }
 
     fn demo(&self) -> Command {
-        let mut command = Command::new(KVCLI);
+        let mut command = Command::new(programs::kvcli());
         command.arg("demo").env("TMPDIR", self.dir.path()).stdin(Stdio::null());
         command
     }
@@ -88,22 +85,9 @@ impl Running {
     }
 }
 
-/// Builds kvnode, which the demo needs in the directory of kvcli; cargo builds only kvcli for this test.
-fn kvnode_is_built() {
-    static BUILT: OnceLock<()> = OnceLock::new();
-    BUILT.get_or_init(|| {
-        if std::env::var_os("KVRAFT_BIN_DIR").is_some() {
-            return; // both programs are in that directory
-        }
-        let profile_dir = Path::new(KVCLI).parent().unwrap();
-        let profile = match profile_dir.file_name().unwrap().to_str().unwrap() {
-            "debug" => "dev",
-            other => other,
-        };
-        let args = ["build", "--quiet", "--package", "kvnode", "--profile", profile, "--target-dir"];
-        let built = Command::new(env!("CARGO")).args(args).arg(profile_dir.parent().unwrap()).status().unwrap();
-        assert!(built.success());
-    });
+/// In another process: children of other tests would inherit our open file, and a file that is open for writing cannot be run.
+fn copy_kvcli(to: &Path) {
+    assert!(Command::new("cp").arg(programs::kvcli()).arg(to).status().unwrap().success());
 }
 
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -212,7 +196,7 @@ fn a_kept_cluster_starts_again_as_printed_with_its_data() {
         .iter()
         .map(|command| Command::new("sh").arg("-c").arg(format!("exec {command}")).stderr(Stdio::null()).spawn().unwrap())
         .collect();
-    let got = Command::new(KVCLI).args(["--endpoints", endpoint, "--timeout", "30s", "get", "greeting"]).output().unwrap();
+    let got = Command::new(programs::kvcli()).args(["--endpoints", endpoint, "--timeout", "30s", "get", "greeting"]).output().unwrap();
     for node in &mut nodes {
         node.kill().unwrap();
         node.wait().unwrap();
@@ -235,7 +219,7 @@ fn without_kvnode_the_demo_prints_the_searched_places() {
     let place = Place::new();
     // The same program in a directory without kvnode.
     let alone = place.dir.path().join("kvcli");
-    std::fs::hard_link(KVCLI, &alone).unwrap();
+    copy_kvcli(&alone);
     let output = Command::new(&alone).arg("demo").env("PATH", "").output().unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(74), "{stderr}");
@@ -248,7 +232,7 @@ fn the_demo_takes_other_ports_if_one_is_in_use() {
     // The demo runs the kvnode beside it. This one lets the first start of n3 fail, once the demo has talked to the others.
     // It sleeps because nothing shows when that has happened. If a second is too short, the test still passes.
     let (kvcli, kvnode) = (place.state.path().join("kvcli"), place.state.path().join("kvnode"));
-    std::fs::hard_link(KVCLI, &kvcli).unwrap();
+    copy_kvcli(&kvcli);
     let script = r#"#!/bin/sh
 case "$*" in run*/n3*) mkdir "$0.failed" 2>/dev/null && { sleep 1; echo Address already in use >&2; exit 69; };; esac
 exec "$REAL" "$@"
@@ -256,7 +240,7 @@ exec "$REAL" "$@"
     // Another process writes it: a file that this one has open while a thread forks cannot be executed.
     assert!(Command::new("sh").args(["-c", r#"echo "$1" > "$0" && chmod +x "$0""#]).arg(&kvnode).arg(script).status().unwrap().success());
     let mut demo = Command::new(kvcli);
-    demo.arg("demo").env("TMPDIR", place.dir.path()).env("REAL", Path::new(KVCLI).with_file_name("kvnode"));
+    demo.arg("demo").env("TMPDIR", place.dir.path()).env("REAL", programs::kvnode());
     let output = demo.stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(kvnode.with_extension("failed").exists());

@@ -194,7 +194,7 @@ fn expect_done(reply: Reply) {
 
 #[test]
 fn acknowledged_writes_survive_a_stop_and_a_kill() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start(&dir);
     expect_done(Client::connect(&node).put(b"k", b"one"));
     assert_eq!(node.stop(Signal::SIGTERM), Some(0));
@@ -213,7 +213,7 @@ fn acknowledged_writes_survive_a_stop_and_a_kill() {
 
 #[test]
 fn a_started_service_ignores_sighup_and_unknown_signals() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start_first_of_three(&dir);
     for (signal, said) in [
         (Signal::SIGHUP, "SIGHUP: nothing to reload"),
@@ -230,14 +230,14 @@ fn a_started_service_ignores_sighup_and_unknown_signals() {
 
 #[test]
 fn kvnode_dev_ends_on_sighup() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     assert_eq!(Node::start(&dir).stop(Signal::SIGHUP), Some(0));
 }
 
 #[test]
 fn a_client_that_does_not_read_uses_bounded_memory_and_delays_no_other() {
     const ASKED: u64 = 600;
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start(&dir);
     let mut other = Client::connect(&node);
     expect_done(other.put(b"large", &vec![b'x'; VALUE_LEN_MAX]));
@@ -265,7 +265,7 @@ fn a_client_that_does_not_read_uses_bounded_memory_and_delays_no_other() {
 
 #[test]
 fn requests_may_be_pipelined_or_arrive_byte_by_byte() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start(&dir);
     let mut client = Client::connect(&node);
     expect_done(client.put(b"k", b"v"));
@@ -308,7 +308,7 @@ fn n2() -> PeerHello {
 
 #[test]
 fn a_connection_to_the_wrong_port_or_cluster_is_refused_with_a_reason() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start(&dir);
     let other = ClusterId(5);
     for (hello, reason) in [
@@ -324,7 +324,7 @@ fn a_connection_to_the_wrong_port_or_cluster_is_refused_with_a_reason() {
 
 #[test]
 fn a_peer_is_accepted_only_by_its_own_cluster() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start_first_of_three(&dir);
     let peer_addr = node.said_address("peers at ");
     let ours = Client::greet(&node, &Hello::Client { cluster_id: None, token: None }).welcome().unwrap().cluster_id;
@@ -338,7 +338,7 @@ fn a_peer_is_accepted_only_by_its_own_cluster() {
 
 #[test]
 fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start_by(&dir, with_descriptors(48));
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
@@ -352,7 +352,7 @@ fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
 
 #[test]
 fn a_node_without_free_descriptors_still_serves() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start_by(&dir, with_descriptors(20));
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
@@ -369,7 +369,7 @@ fn a_node_without_free_descriptors_still_serves() {
 
 #[test]
 fn the_limit_of_open_files_is_raised_to_what_the_system_allows() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -Sn 100 && ulimit -Hn 200 && exec \"$0\" \"$@\"", KVNODE]);
     let node = Node::start_by(&dir, command);
@@ -380,7 +380,7 @@ fn the_limit_of_open_files_is_raised_to_what_the_system_allows() {
 
 #[test]
 fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let (mut reader, writer) = std::io::pipe().unwrap();
     let mut command = Command::new(KVNODE);
     command.args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"]).arg(dir.path().join("n1"));
@@ -416,7 +416,7 @@ fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
 
 #[test]
 fn the_journal_learns_how_important_a_line_is() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let mut command = Command::new("sh");
     // As systemd sets it: device and inode of stderr.
     let script = "export JOURNAL_STREAM=$(stat -Lc %d:%i /proc/self/fd/2); exec \"$0\" \"$@\"";

@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::wait::{WAIT_MAX, wait_for};
+use crate::wait::repeat;
 use crate::{process, programs};
 
 /// Exit code and output of a command.
@@ -63,7 +63,7 @@ impl Ran {
     /// failure.
     #[track_caller]
     pub fn until(code: i32, words: &[&str], early: &[i32], run: impl Fn() -> Ran) -> Ran {
-        wait_for(&format!("it ends with {code} and says {words:?}"), WAIT_MAX, || {
+        repeat(&format!("it ends with {code} and says {words:?}"), || {
             let ran = run();
             assert!(ran.code == code || early.contains(&ran.code), "expected exit code {code}, or {early:?} for a while\n{ran}");
             if ran.code == code && words.iter().all(|word| ran.says(word)) { Ok(ran) } else { Err(ran) }

@@ -19,7 +19,6 @@ pub mod crowd; // many connections to one node
 pub mod disk; // a small disk for one node
 pub mod dumps; // dumps during writes
 pub mod firewall; // dropped packets
-pub mod host; // the facilities that this machine lacks
 pub mod load; // clients that append, and the result of every append
 pub mod lossy; // proxies that lose replies and delay requests
 pub mod machine; // a machine with its own systemd
@@ -37,6 +36,7 @@ pub mod wait; // conditions
 
 pub use cli::Ran;
 pub use cluster::Cluster;
+pub use host;
 pub use max_log::MaxLog;
 pub use nodes::{Node, ProcessState};
 pub use sizes::{Sampler, Sizes};

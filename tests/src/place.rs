@@ -1,7 +1,6 @@
 //! Addresses and directories that no other test uses, in this process or another.
 
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
@@ -32,12 +31,7 @@ pub fn loopback() -> Ipv4Addr {
     panic!("no free loopback address in 127.128.0.0/9")
 }
 
-/// A directory for one test, in cargo's directory for temporary files (or `TMPDIR`).
+/// A directory for one test, in memory if possible.
 pub fn directory() -> TempDir {
-    let parent = std::env::var_os("TMPDIR").map(PathBuf::from).unwrap_or_else(|| {
-        let target = crate::programs::target_dir();
-        target.join("tmp")
-    });
-    std::fs::create_dir_all(&parent).expect("a directory for temporary files");
-    tempfile::Builder::new().prefix("kvraft-").tempdir_in(&parent).expect("a temporary directory")
+    TempDir::with_prefix_in("kvraft-", host::temp_dir()).expect("a temporary directory")
 }

@@ -1,59 +1,53 @@
-//! The binaries under test. They are built if necessary, because a stale one would give wrong results.
+//! The programs under test. Cargo builds only those of a test's own package, so each test program asks it once for the others.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 pub use nodes::command;
 
+static NODE_AND_CLIENT: LazyLock<PathBuf> = LazyLock::new(|| build(&["--bin=kvnode", "--bin=kvcli"]));
+
 /// The `kvnode` under test.
 pub fn kvnode() -> PathBuf {
-    directory().join("kvnode")
+    NODE_AND_CLIENT.join("kvnode")
 }
 
-/// The `kvcli` under test.
+/// The `kvcli` under test, with `kvnode` beside it.
 pub fn kvcli() -> PathBuf {
-    directory().join("kvcli")
+    NODE_AND_CLIENT.join("kvcli")
 }
 
-/// A `kvnode` that supports one more level, as the next version will.
+/// The `chaos` under test, with the other programs beside it.
+pub fn chaos() -> PathBuf {
+    all().join("chaos")
+}
+
+/// A `kvnode` that supports one more level, as the next version will. It runs for seconds, so it is not optimised.
 pub fn kvnode_next() -> PathBuf {
-    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
-    let build = || find_or_build(&["kvnode-next"], &["--workspace", "--bin", "kvnode-next", "--features", "kvnode/next-level"]);
-    DIRECTORY.get_or_init(build).join("kvnode-next")
+    static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
+        let [kvnode, wire] = ["kvnode", "wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
+        build(&["--bin=kvnode-next", "--features=kvnode/next-level", &kvnode, &wire])
+    });
+    DIRECTORY.join("kvnode-next")
 }
 
 /// The directory with all programs under test, and those that make packages of them.
 pub fn all() -> PathBuf {
-    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
-    DIRECTORY.get_or_init(|| find_or_build(&["kvnode", "kvcli", "chaos", "pages", "xtask"], &["--workspace", "--bins"])).clone()
+    static DIRECTORY: LazyLock<PathBuf> =
+        LazyLock::new(|| build(&["--bin=kvnode", "--bin=kvcli", "--bin=chaos", "--bin=pages", "--bin=xtask"]));
+    DIRECTORY.clone()
 }
 
-/// Where cargo builds.
-pub fn target_dir() -> PathBuf {
+/// Builds programs with the profile of this one, and returns their directory. If `KVRAFT_BIN_DIR` is set, they are taken from there.
+fn build(args: &[&str]) -> PathBuf {
+    if let Some(dir) = std::env::var_os("KVRAFT_BIN_DIR") {
+        return dir.into();
+    }
     // A test program lies in TARGET/PROFILE/deps, another one in TARGET/PROFILE.
     let us = std::env::current_exe().expect("our own path");
-    let profile = us.parent().expect("a directory");
-    let profile = if profile.ends_with("deps") { profile.parent().expect("a directory") } else { profile };
-    profile.parent().expect("a directory").to_owned()
-}
-
-/// `KVRAFT_BIN_DIR`, if it is set: then the caller has built the programs. Otherwise they are built here, once.
-fn directory() -> &'static Path {
-    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
-    DIRECTORY.get_or_init(|| find_or_build(&["kvnode", "kvcli"], &["-p", "kvnode", "-p", "kvcli"]))
-}
-
-/// The directory with these programs, which `cargo build` with these arguments puts there.
-fn find_or_build(programs: &[&str], args: &[&str]) -> PathBuf {
-    if let Some(dir) = std::env::var_os("KVRAFT_BIN_DIR") {
-        let dir = PathBuf::from(dir);
-        for program in programs {
-            assert!(dir.join(program).is_file(), "KVRAFT_BIN_DIR={}: no {program} there", dir.display());
-        }
-        return dir;
-    }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace");
+    let dir = us.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).expect("a directory");
+    let profile = dir.file_name().filter(|name| *name != "debug").unwrap_or("dev".as_ref());
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Cargo has set these for this test. The build script of `ring` depends on them, so all that uses TLS would be compiled again.
     for (name, _) in std::env::vars_os() {
@@ -61,7 +55,11 @@ fn find_or_build(programs: &[&str], args: &[&str]) -> PathBuf {
             cargo.env_remove(name);
         }
     }
-    let status = cargo.args(["build", "--quiet"]).args(args).current_dir(root).status().expect("cargo runs");
+    // With the workspace and any test selected, dependencies get the features that `cargo test` gives them. So its build is reused, and
+    // no later call replaces a program that is running.
+    cargo.args(["build", "--quiet", "--workspace", "--test=explore"]).args(args);
+    cargo.arg("--profile").arg(profile).arg("--target-dir").arg(dir.parent().expect("a directory"));
+    let status = cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).status().expect("cargo runs");
     assert!(status.success(), "cargo build {} failed: {status}", args.join(" "));
-    target_dir().join("debug")
+    dir.to_owned()
 }

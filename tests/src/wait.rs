@@ -28,6 +28,11 @@ pub fn wait_for<T, E: std::fmt::Display>(what: &str, limit: Duration, mut attemp
     }
 }
 
+/// Repeats a run that a stalled machine can spoil, until it returns a value. Each repetition appears in the summary of the tests.
+pub fn repeat<T, E: std::fmt::Display>(what: &str, mut run: impl FnMut() -> Result<T, E>) -> T {
+    wait_for(what, WAIT_MAX, || run().inspect_err(|reason| host::repeated(format!("until {what}: {reason}"))))
+}
+
 /// Lets real time pass, for the few tests that are about it: a pause of a process, the length of a load.
 pub fn let_pass(time: Duration) {
     // sleeps because the passing of time is the input

@@ -4,13 +4,13 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{cargo, host, install, shell, target_dir};
+use crate::{cargo, install, shell, target_dir};
 
 /// Builds what the arguments need, and returns the command that measures.
 pub(crate) fn build(args: &[&str]) -> Result<Command> {
     let has = |option| args.iter().any(|arg| arg.split('=').next() == Some(option));
-    if has("--install") && !host::installed("valgrind") {
-        shell::run(Command::new("sh").args(["-c", &host::install_line("valgrind")]).env("DEBIAN_FRONTEND", "noninteractive"))?;
+    if has("--install") {
+        shell::install(missing_package())?;
     }
     shell::run(bench_cargo("build").arg("--release"))?;
     let mut bench = Command::new(target_dir().join("bench/release/bench"));
@@ -24,6 +24,11 @@ pub(crate) fn build(args: &[&str]) -> Result<Command> {
     bench.args(args.iter().filter(|arg| **arg != "--install"));
     bench.env("RUST_LIB_BACKTRACE", "0"); // a backtrace for each failed call would slow down the generator
     Ok(bench)
+}
+
+/// The package that `--guard` needs, unless it is installed.
+pub(crate) fn missing_package() -> Option<&'static str> {
+    shell::output("valgrind", &["--version"]).is_none().then_some("valgrind")
 }
 
 pub(crate) fn lint() -> Result<()> {

@@ -91,14 +91,6 @@ pub(crate) fn check() -> Result<()> {
     Ok(())
 }
 
-/// The tests on real processes whose cases are all simulated, too.
-pub(crate) fn also_simulated() -> Result<BTreeSet<String>> {
-    let cases = table()?;
-    let is_simulated = |id: &str| cases.iter().any(|case| case.id == id && case.tier == "simulation");
-    let (twice, once): (Vec<&Case>, _) = cases.iter().filter(|case| case.tier == "real").partition(|case| is_simulated(&case.id));
-    Ok(twice.into_iter().map(|case| case.test.clone()).filter(|test| once.iter().all(|case| case.test != *test)).collect())
-}
-
 fn table() -> Result<Vec<Case>> {
     let mut cases = Vec::new();
     for (number, line) in read("tests/lab-cases.tsv")?.lines().enumerate() {

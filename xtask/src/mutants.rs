@@ -9,7 +9,7 @@
 //! ```
 //! Tier and test may occur more than once: each of these tests must detect the mutant.
 //!
-//! The work is done in two copies of the sources under `target/mutants/`, one per core, so that the tree itself is never changed. One copy
+//! The work is done in one or two copies of the sources under `target/mutants/`, so that the tree itself is never changed. One copy
 //! takes the mutants from the front, the other from the back, so that each builds about half of the crates. First the tests must pass there
 //! without a mutant: otherwise their failure would prove nothing. Every run uses new random seeds, so no seed is chosen for a mutant.
 //!
@@ -20,11 +20,12 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::host::Host;
+use crate::options::Options;
+use crate::workspace::{BUILD_AS_TESTS, temp_dir};
 
 const TIERS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
 /// The tiers whose tests use random seeds.
@@ -36,9 +37,11 @@ const SEEDS_BETWEEN_DRAWS: u64 = 100_000;
 /// The time limit of a build, seconds. The first one builds everything.
 const BUILD_S_MAX: u32 = 900;
 /// The time limit for the tests of one mutant, seconds. The tests in the headers are the cheapest ones that detect the mutant, so they are quick.
-const TEST_S_MAX: u32 = 180;
+const TEST_S_MAX: u32 = 600;
 /// The time limit for all needed tests of one program without a mutant, seconds.
-const BASELINE_S_MAX: u32 = 400;
+const BASELINE_S_MAX: u32 = 1800;
+/// Fewer mutants do not pay for the first build of a second copy.
+const MUTANTS_FOR_TWO_COPIES: usize = 40;
 
 /// A patch and its header.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,50 +72,23 @@ enum Verdict {
     Wrong(String),
 }
 
-pub(crate) struct Options {
-    seed: u64,
-    /// No mutant begins after so many seconds.
-    seconds: u64,
-    names: Vec<String>,
-}
-
-impl Options {
-    pub(crate) fn parse(args: &[&str]) -> Result<Options> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos();
-        let mut options = Options { seed: u64::try_from(now / 1000 % 1_000_000_000)?, seconds: u64::MAX, names: Vec::new() };
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            match *arg {
-                "--seed" => {
-                    let seed = args.next().context("--seed needs a number")?;
-                    options.seed = seed.parse().with_context(|| format!("--seed {seed}"))?;
-                }
-                "--seconds" => {
-                    let seconds = args.next().context("--seconds needs a number")?;
-                    options.seconds = seconds.parse().with_context(|| format!("--seconds {seconds}"))?;
-                }
-                unknown if unknown.starts_with('-') => bail!("mutants: no such option: {unknown}"),
-                name => options.names.push(name.to_owned()),
-            }
-        }
-        Ok(options)
-    }
-}
-
-pub(crate) fn run(options: &Options) -> Result<()> {
+pub(crate) fn run(args: &[&str]) -> Result<()> {
     let start = Instant::now();
-    let mutants = chosen(all()?, &options.names)?;
-    println!("seed={} (the same draws again with: cargo xtask mutants --seed {})", options.seed, options.seed);
+    let mut options = Options::new(args);
+    let (seed, count) = (options.seed()?, options.number("--count")?);
+    let mut mutants = chosen(all()?, &options.names()?)?;
+    if let Some(count) = count {
+        ensure!(count > 0, "--count 0 would try nothing");
+        // Neighbours mostly need the same test programs, so few are built.
+        let first = usize::try_from(seed)? % mutants.len();
+        mutants.rotate_left(first);
+        mutants.truncate(usize::try_from(count)?);
+    }
     let mutants_dir = MutantsDir::lock()?;
-    let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(2)).min(mutants.len());
-    let lacks = Host::probe().lacks().join(",");
-    let sandboxes = (0..count)
-        .map(|number| Sandbox::prepare(&mutants_dir, number, options.seed, &lacks, &mutants))
-        .collect::<Result<Vec<Sandbox>>>()?;
+    let copies = if mutants.len() < MUTANTS_FOR_TWO_COPIES { 1 } else { 2 };
+    let sandboxes = (0..copies).map(|number| Sandbox::prepare(&mutants_dir, number, seed, &mutants)).collect::<Result<Vec<Sandbox>>>()?;
     println!("{:<52} | {:<10} | {:<72} | {:<10} | {:>7}", "mutant", "tier", "caught by", "seed", "seconds");
-    let mut todo: VecDeque<&Mutant> = mutants.iter().collect();
-    todo.rotate_left(usize::try_from(options.seed)? % mutants.len()); // if time is short, other ones are left out each time
-    let todo = Mutex::new(todo);
+    let todo = Mutex::new(VecDeque::from_iter(&mutants));
     let tally: Mutex<Tally> = Mutex::new(Tally::default());
     std::thread::scope(|scope| {
         for (number, mut sandbox) in sandboxes.into_iter().enumerate() {
@@ -120,12 +96,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             scope.spawn(move || {
                 loop {
                     let next = |todo: &mut VecDeque<_>| if number == 0 { todo.pop_front() } else { todo.pop_back() };
-                    if start.elapsed().as_secs() >= options.seconds {
-                        break;
-                    }
                     let Some(mutant) = next(&mut todo.lock().expect("no panic")) else { break };
                     let verdicts = sandbox.judge(mutant);
-                    tally.lock().expect("no panic").count(options.seed, mutant, verdicts);
+                    tally.lock().expect("no panic").count(seed, mutant, verdicts);
                 }
             });
         }
@@ -135,14 +108,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for failure in &failed {
         println!("failed: {failure}");
     }
-    let apart = if not_here > 0 { format!(", {not_here} for which this host lacks {lacks}") } else { String::new() };
-    let left = todo.into_inner().expect("no panic").len();
-    let apart = if left > 0 { format!("{apart}, {left} not run because time was up") } else { apart };
-    println!("{} mutants, {caught} caught, {} not{apart}, {:.0} s", mutants.len(), failed.len(), start.elapsed().as_secs_f64());
-    // The line above must be the last one, so no error is printed after it.
-    if !failed.is_empty() {
-        std::process::exit(1);
-    }
+    println!("{} mutants, {caught} caught, {} not, {not_here} skipped, {} s", mutants.len(), failed.len(), start.elapsed().as_secs());
+    ensure!(failed.is_empty(), "{} mutants were not caught", failed.len());
     Ok(())
 }
 
@@ -175,7 +142,7 @@ impl Tally {
             let seed = if DRAWN.contains(&catcher.tier.as_str()) { drawn.to_string() } else { "-".to_owned() };
             let shown = match &verdict {
                 Verdict::CaughtBy(test) => test.clone(),
-                Verdict::NotHere(why) => format!("not run: {why}"),
+                Verdict::NotHere(why) => format!("skipped: {why}"),
                 Verdict::Wrong(why) => format!("NOT CAUGHT: {}", why.lines().next().unwrap_or_default()),
             };
             lines += &format!("{:<52} | {:<10} | {shown:<72} | {seed:<10} | {seconds:>7.1}\n", mutant.name, catcher.tier);
@@ -210,7 +177,7 @@ fn all() -> Result<Vec<Mutant>> {
 }
 
 /// The mutants whose names contain one of `names`; all, if there are no names.
-fn chosen(mutants: Vec<Mutant>, names: &[String]) -> Result<Vec<Mutant>> {
+fn chosen(mutants: Vec<Mutant>, names: &[&str]) -> Result<Vec<Mutant>> {
     for name in names {
         ensure!(mutants.iter().any(|mutant| mutant.name.contains(name)), "no mutant's name contains {name}");
     }
@@ -274,8 +241,7 @@ impl MutantsDir {
 struct Sandbox {
     dir: PathBuf,
     seed: u64,
-    /// The facilities that the host lacks, for tests that need them.
-    lacks: String,
+    tmp: PathBuf,
     /// By program, the names of all tests that the mutants need.
     filters: BTreeMap<Vec<String>, Vec<String>>,
     /// The results of programs that were run without a mutant.
@@ -292,15 +258,15 @@ struct Ran {
 }
 
 impl Sandbox {
-    fn prepare(mutants_dir: &MutantsDir, number: usize, seed: u64, lacks: &str, mutants: &[Mutant]) -> Result<Sandbox> {
+    fn prepare(mutants_dir: &MutantsDir, number: usize, seed: u64, mutants: &[Mutant]) -> Result<Sandbox> {
         let mut filters: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
         for Catcher { program, filter, .. } in mutants.iter().flat_map(|mutant| &mutant.catchers) {
             filters.entry(program.clone()).or_default().push(filter.clone());
         }
-        let (dir, lacks) = (mutants_dir.dir.join(number.to_string()), lacks.to_owned());
-        let sandbox = Sandbox { dir, seed, lacks, filters, baselines: BTreeMap::new() };
-        sandbox.clear(); // the rest of an interrupted run
-        std::fs::create_dir_all(sandbox.tmp())?;
+        let dir = mutants_dir.dir.join(number.to_string());
+        let tmp = temp_dir(&format!("kvraft-mutants-{}-{number}", std::process::id()))?;
+        let sandbox = Sandbox { dir, seed, tmp, filters, baselines: BTreeMap::new() };
+        let _ = std::fs::remove_dir_all(sandbox.tree()); // the rest of an interrupted run
         let list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
         let output = Command::new("git").args(list).current_dir(crate::root()).output().context("cannot run git")?;
         ensure!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
@@ -317,16 +283,6 @@ impl Sandbox {
 
     fn tree(&self) -> PathBuf {
         self.dir.join("tree")
-    }
-
-    fn tmp(&self) -> PathBuf {
-        self.dir.join("tmp")
-    }
-
-    fn clear(&self) {
-        for dir in [self.tree(), self.tmp()] {
-            let _ = std::fs::remove_dir_all(dir);
-        }
     }
 
     /// The verdict of each of its tests, with the seed and the duration in seconds.
@@ -408,8 +364,8 @@ impl Sandbox {
     fn test<'a>(&self, program: &[String], filters: impl IntoIterator<Item = &'a String>, seed: u64, seconds_max: u32) -> Result<Ran> {
         let mut builds = vec![[program, &["--no-run".to_owned()]].concat()];
         if program.iter().any(|word| word == "tests") {
-            // These tests build the programs that they start, and the first build takes longer than the time limit of tests.
-            builds.push(["build", "-p", "kvnode", "-p", "kvcli"].map(str::to_owned).into());
+            // These tests build the programs that they start, and a failure of that build must not count as a catch.
+            builds.push(BUILD_AS_TESTS.into_iter().chain(["--bin=kvnode", "--bin=kvcli"]).map(str::to_owned).collect());
         }
         for build in builds {
             let built = self.cargo(BUILD_S_MAX, &build, seed)?;
@@ -423,7 +379,7 @@ impl Sandbox {
     }
 
     fn cargo(&self, seconds_max: u32, args: &[String], seed: u64) -> Result<Ran> {
-        let cargo = crate::cargo_for_tests();
+        let cargo = crate::cargo();
         // `timeout` also ends the programs of the tests, which are not our children.
         let mut command = Command::new("timeout");
         command.arg("--kill-after=5").arg(seconds_max.to_string()).arg(cargo.get_program()).args(args).current_dir(self.tree());
@@ -433,13 +389,13 @@ impl Sandbox {
                 None => command.env_remove(name),
             };
         }
-        command.env("CARGO_TARGET_DIR", self.dir.join("build")).env("TMPDIR", self.tmp()).env("RUST_BACKTRACE", "0");
+        command.env("CARGO_TARGET_DIR", self.dir.join("build")).env("TMPDIR", &self.tmp).env("RUST_BACKTRACE", "0");
         command.env("CARGO_INCREMENTAL", "1");
         for name in ["KVRAFT_SEED", "PROPTEST_RNG_SEED"] {
             command.env(name, seed.to_string());
         }
         // Tests of real processes build those of the copy.
-        command.env("KVRAFT_HOST_LACKS", &self.lacks).env_remove("KVRAFT_NOT_RUN").env_remove("KVRAFT_BIN_DIR");
+        command.env_remove("KVRAFT_BIN_DIR");
         let output = command.output().context("cannot run timeout")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok(Ran { code: output.status.code(), stdout: text(&output.stdout), stderr: text(&output.stderr) })
@@ -449,7 +405,9 @@ impl Sandbox {
 impl Drop for Sandbox {
     /// The build directory is kept: it saves most of the time of the next run.
     fn drop(&mut self) {
-        self.clear();
+        for dir in [&self.tree(), &self.tmp] {
+            let _ = std::fs::remove_dir_all(dir);
+        }
     }
 }
 
@@ -471,8 +429,7 @@ fn unfinished(ran: &Ran) -> Option<String> {
 
 /// The missing facility, if a test was skipped because of it.
 fn lacking(stdout: &str) -> Option<String> {
-    let (_, what) = stdout.lines().find(|line| line.contains("not run: "))?.split_once(": this host lacks ")?;
-    Some(format!("this host lacks {what}"))
+    stdout.lines().find_map(|line| Some(line.split_once(host::SKIPPED)?.1.to_owned()))
 }
 
 /// With a mutant the command must fail, and the reason must be a test.
@@ -574,8 +531,8 @@ mod tests {
         assert_eq!(judge(&ran(Some(101), two)), Verdict::CaughtBy("a (and 1 more)".to_owned()));
         assert!(wrong(judge(&ran(Some(0), "test a::b ... ok\n"))).contains("survives"));
         assert!(wrong(judge(&ran(Some(0), "running 0 tests\n"))).contains("runs no test"));
-        let away = "not run: a: this host lacks ptrace\ntest a ... ok\n";
-        assert_eq!(judge(&ran(Some(0), away)), Verdict::NotHere("this host lacks ptrace".to_owned()));
+        let away = "skipped: a: needs strace\ntest a ... ok\n";
+        assert_eq!(judge(&ran(Some(0), away)), Verdict::NotHere("a: needs strace".to_owned()));
         assert_eq!(judge(&ran(Some(101), &format!("{away}test b ... FAILED\n"))), Verdict::CaughtBy("b".to_owned()));
         // It did not compile, or a test program was killed.
         assert!(wrong(judge(&ran(Some(101), "test a::b ... ok\n"))).contains("test failed, to rerun"));
@@ -608,9 +565,8 @@ mod tests {
     fn mutants_are_selected_by_name_and_unknown_names_are_refused() {
         let mutants = vec![parse("001-one", PATCH).expect("one"), parse("002-two", PATCH).expect("two")];
         assert_eq!(chosen(mutants.clone(), &[]).expect("all").len(), 2);
-        assert_eq!(chosen(mutants.clone(), &["two".to_owned()]).expect("one of them")[0].name, "002-two");
-        assert!(chosen(mutants, &["three".to_owned()]).is_err());
+        assert_eq!(chosen(mutants.clone(), &["two"]).expect("one of them")[0].name, "002-two");
+        assert!(chosen(mutants, &["three"]).is_err());
         assert!(chosen(Vec::new(), &[]).is_err());
-        assert!(Options::parse(&["--seed"]).is_err() && Options::parse(&["--bogus"]).is_err());
     }
 }

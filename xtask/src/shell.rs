@@ -57,6 +57,16 @@ pub(crate) fn run_reading(command: &mut Command, environment: &[(&str, String)],
     Ok(child.wait()?.success())
 }
 
+/// Installs Debian packages, if any are given.
+pub(crate) fn install(packages: impl IntoIterator<Item = &'static str>) -> Result<()> {
+    let packages = Vec::from_iter(packages).join(" ");
+    if packages.is_empty() {
+        return Ok(());
+    }
+    let script = format!("apt-get update && apt-get install -y --no-install-recommends {packages}");
+    run(Command::new("sh").args(["-c", &script]).env("DEBIAN_FRONTEND", "noninteractive")).context("--install needs root and apt-get")
+}
+
 /// The output of a command; `None` if it fails. Prints nothing.
 pub(crate) fn output(program: &str, args: &[&str]) -> Option<String> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;

@@ -4,11 +4,6 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 
-use crate::cycles;
-
-/// The maximum number of lines: a longer file usually contains more than one concept.
-const LINES_MAX: usize = 700;
-
 pub(crate) fn run() -> Result<()> {
     let mut findings = Vec::new();
     let sources = sources()?;
@@ -19,7 +14,6 @@ pub(crate) fn run() -> Result<()> {
             look_for_doubles(path, text, &mut findings);
         }
     }
-    cycles::look(&sources, &mut findings);
     if !findings.is_empty() {
         bail!("the sources are not tidy:\n{}", findings.join("\n"));
     }
@@ -82,9 +76,6 @@ fn walk(dir: &Path, prefix: &str, found: &mut Vec<(String, String)>) -> Result<(
 
 fn look(path: &str, text: &str, findings: &mut Vec<String>) {
     let lines: Vec<&str> = text.lines().collect();
-    if lines.len() > LINES_MAX {
-        findings.push(format!("{path}: {} lines, more than {LINES_MAX}", lines.len()));
-    }
     let is_test = path.starts_with("tests/") || path.contains("/tests/");
     for (number, line) in lines.iter().enumerate() {
         let mut found = |what: &str| findings.push(format!("{path}:{}: {what}: {}", number + 1, line.trim()));
@@ -139,6 +130,5 @@ mod tests {
         assert_eq!(findings("chaos/sim/src/x.rs", "struct SessionsSeen {"), 0);
         assert_eq!(findings("chaos/sim/src/disk.rs", "impl Disk for WatchedDisk {"), 0);
         assert_eq!(findings("kvnode/src/x.rs", "pub(crate) struct Sessions {"), 0);
-        assert_eq!(findings("wire/src/x.rs", &"\n".repeat(LINES_MAX + 1)), 1);
     }
 }

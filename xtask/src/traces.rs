@@ -10,7 +10,7 @@ pub(crate) struct Traces(BTreeSet<String>);
 
 impl Traces {
     /// `marker` is in the environment of every process of this run, so that orphans are found too.
-    pub(crate) fn take(root: &Path, target: &Path, marker: &str) -> Traces {
+    pub(crate) fn take(root: &Path, target: &Path, temp: &Path, marker: &str) -> Traces {
         let mut all = BTreeSet::new();
         all.extend(processes(target, marker).into_iter().map(|process| format!("process {process}")));
         all.extend(lines("network namespace", "ip", &["netns", "list"]));
@@ -19,6 +19,7 @@ impl Traces {
         }
         all.extend(lines("file", "git", &["-C", &root.to_string_lossy(), "status", "--porcelain", "--ignored"]));
         all.extend(temp_files().into_iter().map(|name| format!("file {name}")));
+        all.extend(std::fs::read_dir(temp).into_iter().flatten().flatten().map(|entry| format!("file {}", entry.path().display())));
         Traces(all)
     }
 
@@ -52,7 +53,7 @@ fn processes(target: &Path, marker: &str) -> Vec<String> {
     found
 }
 
-/// Our files in the host's temporary directory. Tests must use their own directory inside `target`.
+/// Our files in the host's temporary directory. Tests must use the directory of their run.
 fn temp_files() -> Vec<String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/tmp").into_iter().flatten().flatten() {

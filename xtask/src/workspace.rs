@@ -15,16 +15,6 @@ pub(crate) fn cargo() -> Command {
             command.env_remove(name);
         }
     }
-    command
-}
-
-/// `cargo`, set up to build tests quickly.
-pub(crate) fn cargo_for_tests() -> Command {
-    let mut command = cargo();
-    if std::env::var_os("RUSTC_WRAPPER").is_none() {
-        command.env("RUSTC_WRAPPER", root().join("xtask/quick-rustc"));
-    }
-    command.env("MALLOC_CONF", "thp:always"); // huge pages for the compiler's allocator
     command.env_remove("KVRAFT_QUICK").env_remove("PROPTEST_CASES"); // a shell may still have those of a quick run
     command
 }
@@ -41,6 +31,20 @@ pub(crate) fn target_dir() -> PathBuf {
         Some(dir) => root().join(dir),
         None => root().join("target"),
     }
+}
+
+/// The arguments of cargo that build a program, named after them, as tests do: see `tests/src/programs.rs`.
+pub(crate) const BUILD_AS_TESTS: [&str; 3] = ["build", "--workspace", "--test=explore"];
+
+/// Creates a directory for the files of tests, in memory if possible.
+pub(crate) fn temp_dir(name: &str) -> Result<PathBuf> {
+    let parent = host::memory_dir().unwrap_or_else(|| {
+        println!("/dev/shm is noexec or has less than 2 GiB free, so nodes use the disk: if it stalls for seconds, tests can fail");
+        target_dir().join("tmp")
+    });
+    let dir = parent.join(name);
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    Ok(dir)
 }
 
 /// A file of the workspace, as text.

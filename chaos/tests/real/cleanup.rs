@@ -63,7 +63,7 @@ impl Drop for Outside {
 
 /// A command for `chaos` on that host.
 fn chaos(outside: &Outside, dir: &Path, words: &[&str]) -> Command {
-    let mut command = outside.command(env!("CARGO_BIN_EXE_chaos"));
+    let mut command = outside.command(programs::chaos());
     command.arg(words[0]).arg("--dir").arg(dir).args(&words[1..]);
     command
 }
@@ -238,7 +238,7 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
     let before = outside.look();
     for faults in ["kill,pause,partition", "crash-loop,wipe,disk-full"] {
         let out = place::directory();
-        let mut command = outside.command(env!("CARGO_BIN_EXE_chaos"));
+        let mut command = outside.command(programs::chaos());
         command.args(["run", "--nodes=3", "--time=60s", "--clients=2", "--rate=50", "--faults", faults, "--out"]).arg(out.path());
         command.arg(format!("--kvnode={}", programs::kvnode().display())).stdout(Stdio::null()).stderr(Stdio::null());
         let mut run = process::spawn(command).expect("chaos run starts");

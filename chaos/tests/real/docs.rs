@@ -15,8 +15,6 @@ fn the_examples_of_the_documentation_work() {
     let blocks: Vec<&str> = page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().expect("a text")).collect();
     assert!(blocks.len() >= 4, "{} blocks", blocks.len());
     let dir = place::directory();
-    let path = [env!("CARGO_BIN_EXE_chaos"), programs::kvnode().to_str().expect("text")]
-        .map(|program| program.rsplit_once('/').expect("a path").0.to_owned());
     // `set -e` checks the exit code of a command only if no other command follows in the same line.
     let script = format!("set -eux\n{}", blocks.concat());
     let mut command = Command::new("sh");
@@ -26,7 +24,7 @@ fn the_examples_of_the_documentation_work() {
         .env_remove("CHAOS_DIR")
         .env("KVCLI_TIMEOUT", "60s")
         .env("CHAOS_WITH", &with_us()["--with=".len()..]);
-    command.env("PATH", format!("{}:{}", path.join(":"), std::env::var("PATH").expect("a path")));
+    command.env("PATH", format!("{}:{}", programs::all().display(), std::env::var("PATH").expect("a path")));
     let ran = Ran::run(command, b"").expect_code(0);
     let text = String::from_utf8_lossy(&ran.stdout);
     for words in ["hello", "still here", "healthy: 5/5 voters", "packets_cut", "stopped_ms", "chaos-run is clean"] {

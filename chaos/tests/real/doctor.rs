@@ -45,7 +45,7 @@ fn without_namespaces_nothing_runs_and_no_run_passes() {
     let inside = |words: &[&str]| {
         let mut command = programs::command("unshare");
         let script = "echo 0 >/proc/sys/user/max_net_namespaces && exec \"$@\"";
-        command.args(["--user", "--map-root-user", "sh", "-c", script, "sh", env!("CARGO_BIN_EXE_chaos")]).args(words);
+        command.args(["--user", "--map-root-user", "sh", "-c", script, "sh"]).arg(tests::programs::chaos()).args(words);
         Ran::run(command, b"")
     };
     let kvnode = format!("--kvnode={}", programs::kvnode().display());

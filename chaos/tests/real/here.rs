@@ -46,7 +46,7 @@ impl Foreign {
 
     fn command(&self, words: &[&str]) -> Command {
         let mut command = programs::command("nsenter");
-        command.arg(&self.network).arg(env!("CARGO_BIN_EXE_chaos")).args(&words[..1]).arg("--dir").arg(self.up.file("here"));
+        command.arg(&self.network).arg(programs::chaos()).args(&words[..1]).arg("--dir").arg(self.up.file("here"));
         if words[0] == "inject" {
             command.arg("--nodes").arg(self.up.file("nodes.toml")).arg("--yes-on-this-host");
         }

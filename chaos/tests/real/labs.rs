@@ -1,7 +1,7 @@
 //! The teaching labs' cases on real processes, with packet loss, delays, partitions and restarts: a selection, with one round each.
 //! `cargo xtask labs` runs all of them at full length.
 
-use tests::{Ran, host, programs};
+use tests::{Ran, host};
 
 use crate::up::{chaos, lacks};
 
@@ -11,11 +11,7 @@ fn lab(case: &str, name: &str) {
         return;
     }
     let seed = format!("--seed={}", host::seed());
-    let mut command = chaos(&["lab", case, "--short", &seed]);
-    // The program needs a kvnode in its directory or in `PATH`, so it is built first.
-    let kvnode = programs::kvnode();
-    command.env("PATH", format!("{}:{}", kvnode.parent().expect("a directory").display(), std::env::var("PATH").expect("a path")));
-    let ran = Ran::run(command, b"").expect_code(0);
+    let ran = Ran::run(chaos(&["lab", case, "--short", &seed]), b"").expect_code(0);
     let said = String::from_utf8_lossy(&ran.stdout).into_owned();
     host::report(said.lines().last().unwrap_or_default());
     assert!(said.contains(&format!("{case} passed in ")), "{said}");

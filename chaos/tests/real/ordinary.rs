@@ -20,7 +20,7 @@ impl Ordinary {
         let dir = tempfile::Builder::new().prefix("kvraft-ordinary-").tempdir_in("/tmp").expect("a directory");
         let everybody = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("our file");
         everybody(dir.path(), 0o777);
-        for program in [Path::new(env!("CARGO_BIN_EXE_chaos")), &programs::kvnode(), &programs::kvcli()] {
+        for program in [&programs::chaos(), &programs::kvnode(), &programs::kvcli()] {
             let copy = dir.path().join(program.file_name().expect("a name"));
             std::fs::copy(program, &copy).expect("a copy");
             everybody(&copy, 0o755);

@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Ran, place, process, programs};
+use tests::{Ran, host, place, process, programs};
 
 use crate::up::{chaos, lacks};
 
@@ -22,8 +22,8 @@ fn run(out: &Path, flags: &[&str]) -> Ran {
 
 /// A machine that stalls can use up the few seconds of a run. So an attempt that lacks evidence says what is missing, and is repeated twice at most.
 fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
-    let found = (0..3).find_map(|_| attempt().inspect_err(|missing| println!("too little evidence: {missing}")).ok());
-    found.expect("one of three runs has enough evidence")
+    let found = (0..2).find_map(|_| attempt().inspect_err(|missing| host::repeated(missing)).ok());
+    found.unwrap_or_else(|| attempt().unwrap_or_else(|missing| panic!("none of three runs has enough evidence: {missing}")))
 }
 
 /// Returns the result of a run that passes and `suffices`. A violation, a checker that gives up and a late cluster fail at once.
@@ -32,7 +32,7 @@ fn expect_pass_with(out: &Path, flags: &[&str], suffices: impl Fn(&Value) -> boo
         let ran = run(out, flags).expect_one_of(&[0, 4]);
         assert!(out.join("latest/result.json").exists(), "the history was not judged\n{ran}");
         let result = result(out);
-        if ran.code == 0 && suffices(&result) { Ok(result) } else { Err(ran.to_string()) }
+        if ran.code == 0 && suffices(&result) { Ok(result) } else { Err(format!("too little evidence\n{ran}")) }
     })
 }
 
@@ -207,7 +207,8 @@ fn every_workload_is_checked() {
     // In parallel, because these runs mostly wait.
     thread::scope(|scope| {
         for workload in effort::sample(["register", "cas", "mixed", "bank", "registry", "locks", "cached", "session"]) {
-            scope.spawn(move || is_judged(workload));
+            let named = thread::Builder::new().name(format!("run::every_workload_is_checked ({workload})"));
+            named.spawn_scoped(scope, move || is_judged(workload)).expect("a thread");
         }
     });
 }

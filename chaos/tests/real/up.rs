@@ -13,7 +13,7 @@ pub(crate) struct Up {
     dir: TempDir,
 }
 
-/// Whether a test must be skipped on this host, as reported by `cargo xtask test`.
+/// Whether a test must be skipped on this host.
 pub(crate) fn lacks(name: &str) -> bool {
     ["netns", "mount", "tun"].into_iter().any(|facility| host::lacks(facility, name))
 }
@@ -30,8 +30,8 @@ pub(crate) fn target(injected: &Value) -> String {
 
 /// A command for the program under test. A `kvcli` that it starts has a long timeout, because the speed of the machine does not matter here.
 pub(crate) fn chaos(words: &[&str]) -> Command {
-    let mut command = programs::command(env!("CARGO_BIN_EXE_chaos"));
-    command.env_remove("CHAOS_DIR").env_remove("CHAOS_WITH").env("KVCLI_TIMEOUT", "60s").args(words);
+    let mut command = programs::command(programs::chaos());
+    command.env_remove("CHAOS_DIR").env_remove("CHAOS_WITH").env("KVCLI_TIMEOUT", "60s").env("TMPDIR", host::temp_dir()).args(words);
     command
 }
 

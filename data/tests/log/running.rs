@@ -332,7 +332,7 @@ fn a_fake_disk_starts_empty_and_can_lose_all_unsynced_writes() {
 
 #[test]
 fn the_log_works_on_a_real_disk() {
-    let root = tempfile::tempdir().expect("a temporary directory");
+    let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let dir = root.path().join("not/there/yet");
     let mut disk = RealDisk::create(&dir).expect("it can be made");
     assert!(read_identity(&mut disk).expect("no file is no error").is_none());

@@ -403,7 +403,7 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
 
 #[test]
 fn snapshots_work_on_a_real_disk() {
-    let root = tempfile::tempdir().expect("a temporary directory");
+    let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let mut disk = RealDisk::create(root.path()).expect("it can be made");
     data::init(&mut disk, &identity(), &crate::common::first_entry()).expect("it is healthy");
     let reopen = || Store::open(RealDisk::open(root.path()).expect("it is there"), &identity(), SMALL).expect("it is whole");

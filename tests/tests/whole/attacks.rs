@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use raft::{EntryId, Index, Message, Term};
 use tests::cli::Ran;
 use tests::cluster::CALM_TICKS;
-use tests::wait::{WAIT_MAX, wait_until};
+use tests::wait::{WAIT_MAX, repeat};
 use tests::{Cluster, place, process, raw};
 use tls::Socket;
 use wire::limits::FRAME_BODY_LEN_MAX;
@@ -253,7 +253,7 @@ fn without_tls_those_attacks_succeed_that_the_page_names() {
         }
         let attempt = || succeeds(cluster, &attacks(cluster, member, &client_hello)[number], &[None], 1);
         match is_successful {
-            true => wait_until(&format!("{name} succeeds"), WAIT_MAX, attempt), // again if there was an election meanwhile
+            true => repeat(&format!("{name} succeeds"), || attempt().then_some(()).ok_or("it failed, perhaps in an election")),
             false => assert!(!attempt(), "{name} succeeds"),
         }
     }

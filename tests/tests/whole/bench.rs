@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 use tests::client::Client;
-use tests::wait::{WAIT_MAX, wait_until};
+use tests::wait::{WAIT_MAX, repeat, wait_until};
 use tests::{Cluster, host, process};
 
 fn number(figures: &Value, name: &str) -> u64 {
@@ -17,11 +17,11 @@ fn every_kind_of_benchmark_load_runs_without_an_error() {
     for op in ["put", "get", "append", "mixed"] {
         let args = ["bench", "--op", op, "--clients", "8", "--in-flight", "4", "--keys", "50", "--seconds", "1", "--warmup", "0", "--json"];
         // A machine may stall for a second.
-        wait_until(&format!("some of {op} is done in a second"), WAIT_MAX, || {
+        repeat(&format!("some of {op} is done in a second"), || {
             let ran = cluster.kvcli(args).expect_code(0);
             let figures: Value = serde_json::from_slice(&ran.stdout).expect("JSON");
             assert_eq!(number(&figures, "errors"), 0, "{op}: {figures}");
-            number(&figures, "ops_per_s") > 0
+            if number(&figures, "ops_per_s") > 0 { Ok(()) } else { Err(figures) }
         });
     }
     cluster.wait_equal();

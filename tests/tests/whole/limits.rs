@@ -14,8 +14,8 @@ use tests::cluster::CALM_TICKS;
 use tests::disk::SmallDisk;
 use tests::raw::Raw;
 use tests::values::{value, value_lines};
-use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, Ran, host, wait_for, wait_until};
+use tests::wait::{WAIT_MAX, let_pass, repeat};
+use tests::{Cluster, Ran, host, wait_until};
 use wire::{BusyReason, CallId, Op, Reply, Request, Scan, SessionId, Watch};
 
 /// Writes values of this length to numbered keys until one is refused. Returns the number of successful puts and the message of the refusal.
@@ -170,7 +170,7 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
         // 64 lines are pending at once, and one save may contain all of them.
         let lines = value_lines((16 << 20) / len, len);
         let mut done = 0;
-        let ran = wait_for("the disk is full", WAIT_MAX, || {
+        let ran = repeat("the disk is full", || {
             let from = (done + 1).to_string();
             let ran = cluster.kvcli_reading(&lines, ["--timeout", "2s", "load", "--from-line", &from]).expect_one_of(&[3, 4]);
             done = ran.stderr.lines().find_map(|line| line.split_once(" lines done")?.0.parse().ok()).expect("an account");
@@ -339,8 +339,10 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
 #[test]
 fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     const CONNECTIONS: usize = 1024;
+    if host::lacks("files", "while_65536_requests_wait_others_get_busy_and_are_served_later") {
+        return;
+    }
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
-    assert!(hard > 1_400, "a limit of {hard} open files leaves no room for {CONNECTIONS} connections (ulimit -Hn)");
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("what is allowed");
     let (mut cluster, leader) = cluster_with_long_timeouts();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tests::load::Load;
-use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, wait_for, wait_until};
+use tests::wait::{WAIT_MAX, let_pass, repeat};
+use tests::{Cluster, wait_until};
 
 fn lines(cluster: &Cluster, number: usize) -> Vec<String> {
     cluster.log(number).lines().map(String::from).collect()
@@ -26,7 +26,7 @@ const FORMED: &str = "the cluster is formed";
 /// Runs an attempt with a new cluster. A failure counts only if the machine did not stall for seconds, because nodes have to log that.
 fn on_a_machine_that_does_not_stall(attempt: impl Fn(&mut Cluster) -> Result<(), String>) {
     let is_of_a_stall = |line: &&str| line.contains("a sync took") || line.contains("no leader");
-    wait_for("an attempt succeeds", WAIT_MAX, || {
+    repeat("the machine does not stall", || {
         let mut cluster = started();
         let outcome = attempt(&mut cluster);
         let stalls =
@@ -105,13 +105,14 @@ fn one_put_is_one_log_entry() {
     let cluster = Cluster::start_calm(3);
     cluster.kvcli(["put", "warm", "up"]).expect_code(0);
     // Without a reply a client repeats its write, which adds an entry. On a machine that stalls this takes another attempt.
-    wait_until("one put is one entry", WAIT_MAX, || {
+    repeat("one put is one entry", || {
         cluster.wait_equal();
         let last = || cluster.status().number("n1", "last_log_index").expect("n1 answers");
         let before = last();
         cluster.kvcli(["put", "k", "v"]).expect_code(0);
         cluster.kvcli(["get", "k"]).expect_code(0);
         cluster.wait_equal();
-        last() == before + 1
+        let entries = last() - before;
+        if entries == 1 { Ok(()) } else { Err(format!("{entries} entries")) }
     });
 }

@@ -88,6 +88,9 @@ fn after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused() {
 
 #[test]
 fn all_of_4_000_idle_connections_still_work_and_their_memory_is_released() {
+    if host::lacks("files", "all_of_4_000_idle_connections_still_work_and_their_memory_is_released") {
+        return;
+    }
     let cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
     let mut crowd = Crowd::at(&cluster, leader, 4_000);

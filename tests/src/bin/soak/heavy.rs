@@ -1,4 +1,4 @@
-//! Small writes from many clients, then large ones: the term must not change, and small reads of another client must never take long.
+//! Small writes from many clients, or large ones: the term must not change, and small reads of another client must never take long.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -18,19 +18,19 @@ struct Phase {
     time: Duration,
 }
 
-/// Runs small writes and then large ones for so many seconds; returns whether both passed.
-pub(crate) fn run(small: u64, large: u64) -> bool {
-    let phases = [
-        Phase { name: "small writes", clients: 64, value_len: 256, time: Duration::from_secs(small) },
-        Phase { name: "large writes", clients: 16, value_len: 1 << 20, time: Duration::from_secs(large) },
-    ];
+pub(crate) fn small(seconds: u64) -> bool {
+    run(&Phase { name: "small writes", clients: 64, value_len: 256, time: Duration::from_secs(seconds) })
+}
+
+pub(crate) fn large(seconds: u64) -> bool {
+    run(&Phase { name: "large writes", clients: 16, value_len: 1 << 20, time: Duration::from_secs(seconds) })
+}
+
+fn run(phase: &Phase) -> bool {
     let cluster = crate::cluster();
     let before = cluster.status().term();
     Client::new(&cluster.endpoints(), WAIT_MAX).put("probe", "1").expect("a put");
-    let mut good = true;
-    for phase in phases.iter().filter(|phase| !phase.time.is_zero()) {
-        good &= load(&cluster, phase);
-    }
+    let mut good = load(&cluster, phase);
     good &= crate::same_term(&cluster, before);
     cluster.wait_equal();
     println!("  all nodes hold the same state");

@@ -1,15 +1,10 @@
-//! The checks of CI, the cheapest first; stops at the first error. `lint` is the part that runs no tests.
+//! The checks that run no tests, the cheapest first; stops at the first error.
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{bench, cargo, labs, mutants, read, shell, test, tidy};
+use crate::{bench, cargo, labs, mutants, read, shell, tidy};
 
-pub(crate) fn run(options: &test::Options) -> Result<()> {
-    lint()?;
-    test::run(options)
-}
-
-pub(crate) fn lint() -> Result<()> {
+pub(crate) fn run() -> Result<()> {
     shell::run(cargo().args(["fmt", "--all", "--check"]))?;
     tidy::run()?;
     labs::check()?;

@@ -1,0 +1,69 @@
+//! Programs and privileges that some tests need. A probe never runs our own programs, so a bug in them cannot cause a skip.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpListener;
+use std::sync::Mutex;
+
+use crate::succeeds;
+
+/// Each program that a probe needs, and its Debian package.
+const PACKAGES: [(&str, &str); 9] = [
+    ("chromium", "chromium"),
+    ("curl", "curl"),
+    ("ip", "iproute2"),
+    ("iptables", "iptables"),
+    ("prometheus", "prometheus"),
+    ("setpriv", "util-linux"),
+    ("strace", "strace"),
+    ("systemd-analyze", "systemd"),
+    ("unshare", "util-linux"),
+];
+
+/// The packages that tests need and that are not installed.
+pub fn missing_packages() -> BTreeSet<&'static str> {
+    PACKAGES.into_iter().filter(|(program, _)| !succeeds(&format!("command -v {program}"))).map(|(_, package)| package).collect()
+}
+
+/// What `facility` needs, if it does not work here. A process tries each facility once.
+pub fn unmet_need(facility: &str) -> Option<&'static str> {
+    static KNOWN: Mutex<BTreeMap<String, Option<&str>>> = Mutex::new(BTreeMap::new());
+    *KNOWN.lock().expect("no probe has panicked").entry(facility.to_owned()).or_insert_with(|| probe(facility))
+}
+
+fn probe(facility: &str) -> Option<&'static str> {
+    let (need, works) = match facility {
+        "browser" => ("chromium", succeeds("chromium --version")),
+        "curl" => ("curl", succeeds("curl --version")),
+        "files" => ("a limit of 5,000 open files (ulimit -Hn)", succeeds("ulimit -Sn 5000")),
+        "iptables" => ("root and iptables", succeeds("iptables -w -S")),
+        "ipv6" => ("IPv6 on loopback", TcpListener::bind("[::1]:0").is_ok()),
+        "mount" => ("root, util-linux and mount namespaces", succeeds("unshare --mount mount -t tmpfs probe /mnt")),
+        "netns" => ("root, iproute2 and network namespaces", succeeds("unshare --net ip link set lo up")),
+        "prometheus" => ("prometheus and curl", succeeds("prometheus --version; curl --version")),
+        "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
+        "systemd" => ("root, systemd, dpkg, iproute2, overlayfs and writable control groups", succeeds(SYSTEMD)),
+        "systemd-analyze" => ("systemd", succeeds("systemd-analyze --version")),
+        "tun" => ("root, iproute2 and /dev/net/tun", succeeds("unshare --net ip tuntap add kv0 mode tun")),
+        "userns" => ("root, iproute2 and user namespaces for ordinary users", succeeds(USERNS)),
+        _ => panic!("no such facility: {facility}"),
+    };
+    (!works).then_some(need)
+}
+
+/// With seccomp, a strict container or Yama, strace fails only when it attaches to a process that is not its child.
+const PTRACE: &str = "strace -o /dev/null -p $$ &
+    until grep -q '^TracerPid:.[1-9]' /proc/$$/status; do kill -0 $!; sleep 0.05; done";
+
+/// Creates namespaces as an ordinary user who is root inside.
+const USERNS: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups \
+    unshare --user --map-root-user --net --mount --pid --fork ip link set lo up";
+
+/// A separate systemd needs an overlay over this machine's files, and writable control groups.
+const SYSTEMD: &str = "systemctl --version; dpkg-deb --version
+    unshare --mount --pid --fork --uts --ipc --net --cgroup sh -ec '
+        ip link set lo up
+        mount -t tmpfs probe /mnt; mkdir /mnt/upper /mnt/work /mnt/root
+        mount -t overlay probe -o lowerdir=/,upperdir=/mnt/upper,workdir=/mnt/work /mnt/root
+        if [ $(stat -f -c %T /sys/fs/cgroup) = cgroup2fs ]; then mount -t cgroup2 probe /mnt/root/mnt
+        else mount -t cgroup -o none,name=systemd probe /mnt/root/mnt; fi
+        test -w /mnt/root/mnt/cgroup.procs'";

@@ -1,0 +1,73 @@
+//! Everything that takes too long for CI. A failure does not stop the later parts.
+
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::options::Options;
+use crate::{bench, cargo, lab_runs, mutants, shell, simulate, target_dir};
+
+/// The parts that are other jobs.
+const JOBS: [&str; 5] = ["simulate", "explore", "labs", "guard", "mutants"];
+/// The parts of the program `soak`, which puts real nodes under load on a real disk.
+const LOADS: [&str; 11] = ["small", "large", "dumps", "idle", "bursts", "loads", "kills", "compactions", "million", "failovers", "floods"];
+
+pub(crate) fn run(args: &[&str]) -> Result<()> {
+    let mut options = Options::new(args);
+    let (install, seed) = (options.flag("--install"), options.seed()?.to_string());
+    let parts = chosen(options.names()?)?;
+    if install {
+        shell::install(host::missing_packages().into_iter().chain(bench::missing_package()))?;
+    }
+    let (mut summary, mut failed) = (String::new(), Vec::new());
+    for part in parts {
+        println!("== {part}");
+        let start = Instant::now();
+        let outcome = run_part(part, &seed).inspect_err(|_| failed.push(part));
+        let outcome = outcome.map_or_else(|error| format!("FAILED: {error:#}"), |()| "passed".to_owned());
+        summary += &format!("{part:<14} {:>5} s  {outcome}\n", start.elapsed().as_secs());
+    }
+    print!("\n{summary}");
+    ensure!(failed.is_empty(), "again with: cargo xtask soak --seed {seed} {}", failed.join(" "));
+    Ok(())
+}
+
+/// The named parts, or all if none is named.
+fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
+    let is_load = |part: &str| LOADS.contains(&part.split_once('=').map_or(part, |(name, _)| name));
+    if let Some(unknown) = names.iter().find(|part| !JOBS.contains(part) && !is_load(part)) {
+        bail!("no part {unknown}: there are {}; and, with an optional =N for seconds or rounds, {}", JOBS.join(", "), LOADS.join(", "));
+    }
+    Ok(if names.is_empty() { [&LOADS[..], &JOBS].concat() } else { names })
+}
+
+fn run_part(part: &str, seed: &str) -> Result<()> {
+    match part {
+        "simulate" => simulate::run(&["--seed", seed]),
+        "explore" => crate::explore(&[]),
+        "labs" => lab_runs::run(&["--seed", seed]),
+        "guard" => shell::run(&mut bench::build(&["--guard"])?),
+        "mutants" => mutants::run(&["--seed", seed]),
+        load => {
+            shell::run(cargo().args(["build", "--release", "-p", "kvnode", "-p", "kvcli", "-p", "tests", "--bins"]))?;
+            let programs = target_dir().join("release");
+            let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
+            std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;
+            let mut soak = Command::new(programs.join("soak"));
+            shell::run(soak.args(load.split('=')).env("KVRAFT_BIN_DIR", programs).env("KVRAFT_SEED", seed).env("TMPDIR", temp))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_parts_are_chosen_and_only_loads_have_a_length() {
+        assert_eq!(chosen(vec!["kills=3", "labs"]).unwrap(), ["kills=3", "labs"]);
+        assert!(chosen(vec![]).unwrap().contains(&"mutants"));
+        assert!(chosen(vec!["labs", "kill"]).is_err() && chosen(vec!["labs=3"]).is_err());
+    }
+}
