@@ -638,6 +638,11 @@ impl Disk for FakeDisk {
     fn last_sync_us(&self) -> u64 {
         self.0.borrow().sync_us
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let state = self.state();
+        state.space.map(|space| space.saturating_sub(state.used()))
+    }
 }
 
 impl File for FakeFile {

@@ -48,6 +48,15 @@ impl NodeConfig {
         u64::from(self.election_ticks) * self.tick_us
     }
 
+    /// Bytes of log above which a snapshot is due.
+    pub(crate) fn log_limit(&self, snapshot: Option<SnapshotInfo>) -> u64 {
+        match self.max_log_bytes {
+            MaxLogBytes::Default => default_log_bytes(snapshot.map_or(0, |snapshot| snapshot.len), self.bounds.log_bytes_default),
+            MaxLogBytes::Never => u64::MAX,
+            MaxLogBytes::Above(bytes) => bytes,
+        }
+    }
+
     /// The greeting for peers of a process that starts with this term and last entry.
     pub(crate) fn hello(&self, term: Term, last_entry: EntryId) -> PeerHello {
         PeerHello {
@@ -71,7 +80,7 @@ impl NodeConfig {
 /// `--max-log-bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MaxLogBytes {
-    /// `wire::limits::default_log_bytes`; or as many entries as a restart applies in about half a second, or, with very many keys, in the
+    /// `default_log_bytes`; or as many entries as a restart applies in about half a second, or, with very many keys, in the
     /// time that it takes to load those.
     Default,
     /// The log is never compacted.
@@ -80,15 +89,10 @@ pub enum MaxLogBytes {
     Above(u64),
 }
 
-impl MaxLogBytes {
-    /// Bytes of log above which a snapshot is due.
-    pub(crate) fn limit(self, snapshot: Option<SnapshotInfo>) -> u64 {
-        match self {
-            MaxLogBytes::Default => wire::limits::default_log_bytes(snapshot.map_or(0, |snapshot| snapshot.len)),
-            MaxLogBytes::Never => u64::MAX,
-            MaxLogBytes::Above(bytes) => bytes,
-        }
-    }
+/// With a log of four snapshots these are only a fifth of all written bytes (dissertation 5.1.2). The lower bound spares a small state many snapshots. The
+/// upper one saves disk space and time at a start, but a log shorter than the snapshot would make the node write mostly snapshots.
+fn default_log_bytes(snapshot_len: u64, min: u64) -> u64 {
+    snapshot_len.saturating_mul(4).clamp(min, 4 * min).max(snapshot_len)
 }
 
 #[cfg(test)]
@@ -97,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_default_log_is_four_snapshots_long_unless_these_are_small_or_large() {
-        let limit_mib = |mib: u64| MaxLogBytes::Default.limit(Some(SnapshotInfo { len: mib << 20, ..SnapshotInfo::default() })) >> 20;
+        let limit_mib = |mib: u64| default_log_bytes(mib << 20, Bounds::default().log_bytes_default) >> 20;
         assert_eq!([0, 16, 40, 64, 200, 1000].map(limit_mib), [64, 64, 160, 256, 256, 1000]);
     }
 }

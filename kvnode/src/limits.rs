@@ -31,6 +31,9 @@ pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 /// repeats. One save is one batch, so this is well below the longest batch.
 pub const UNSAVED_BYTES_MAX: usize = 16 << 20;
 
+/// Longest time to read and await more writes before a sync. One slow sync must not delay the next batch, too.
+pub(crate) const GATHER_US_MAX: u64 = 2_000;
+
 /// Bytes of entries in one append. A larger entry is sent alone.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
@@ -64,6 +67,14 @@ pub struct Bounds {
     pub chunk_bytes_max: usize,
     /// Keys of a prefix that are deleted in one slice.
     pub deleted_keys_max: usize,
+    /// The default limit of the log for a small state, in bytes.
+    pub log_bytes_default: u64,
+    /// The same in entries.
+    pub log_entries_default: u64,
+    /// Bytes in an ordinary slice of a snapshot.
+    pub slice_bytes: usize,
+    /// A scan counts as stalled if its client requests no page for this long.
+    pub scan_stall_us: u64,
 }
 
 impl Default for Bounds {
@@ -76,6 +87,10 @@ impl Default for Bounds {
             history_bytes_max: HISTORY_BYTES_MAX,
             chunk_bytes_max: SNAPSHOT_CHUNK_LEN_MAX,
             deleted_keys_max: DELETED_PER_TURN,
+            log_bytes_default: data::limits::LOG_BYTES_DEFAULT,
+            log_entries_default: LOG_ENTRIES_DEFAULT,
+            slice_bytes: SLICE_BYTES_MAX,
+            scan_stall_us: SCAN_STALL_US,
         }
     }
 }
@@ -135,6 +150,9 @@ pub const CLIENT_SCANS_MAX: usize = 8;
 /// A scan is closed if its client requests no page for this long.
 pub const SCAN_IDLE_US_MAX: u64 = 30_000_000;
 
+/// The same for a scan that keeps more than `VIEW_BYTES_MAX` of old values.
+pub const SCAN_STALL_US: u64 = 10_000_000;
+
 /// Default number of log entries above which a snapshot is taken. With a million keys a restart applies them at some 2 us each.
 pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 
@@ -148,11 +166,11 @@ pub const SLICE_BYTES_MAX: usize = 256 << 10;
 /// this takes a year. So no position of the old cluster is one of the new, and a client that watches from there is told that changes are missing.
 pub const RESTORED_POSITIONS: u64 = 1_000_000_000_000;
 
-/// A state smaller than this is written in one slice.
-pub const SMALL_STATE_BYTES_MAX: u64 = 1 << 20;
+/// A state smaller than this many slices is written in one long slice.
+pub const SMALL_STATE_SLICES: usize = 4;
 
-/// Limit of that single slice, with sessions and the fixed parts of keys, and of a slice of a late snapshot.
-pub const LONG_SLICE_BYTES_MAX: usize = 4 << 20;
+/// A long slice has the length of this many ordinary ones at most.
+pub const LONG_SLICE_SLICES: usize = 16;
 
 /// Pause before the next snapshot, after one that was aborted or found the disk full.
 pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;

@@ -24,6 +24,8 @@ pub struct Node {
     /// The term in which this node leads, as its clients know it.
     leading: Option<Term>,
     reported: Report,
+    /// A stop waits for the next leader until then.
+    stop_at_us: Option<u64>,
     pub(crate) counters: Counters,
     /// Entries up to here are committed and saved.
     pub(crate) apply_until: Index,
@@ -68,7 +70,17 @@ impl Node {
         let reported =
             Report { role: replica.raft.role(), term: replica.raft.term(), leader: None, formed: false, committed_conflict: None };
         let (requests, counters) = (Requests::new(bounds.page_bytes_max, replica.config.incarnation.0), Counters::new(now_us));
-        Ok(Node { state, replica, requests, leading: None, reported, counters, apply_until: Index(0), certificate_until_s: None })
+        Ok(Node {
+            state,
+            replica,
+            requests,
+            leading: None,
+            stop_at_us: None,
+            reported,
+            counters,
+            apply_until: Index(0),
+            certificate_until_s: None,
+        })
     }
 
     // Inputs.
@@ -103,6 +115,11 @@ impl Node {
     /// When the next turn is due at the latest, apart from ticks. The time may be in the past.
     pub fn next_turn_us(&self) -> Option<u64> {
         if self.has_work() { Some(0) } else { self.replica.tell_commit_at_us }
+    }
+
+    /// Group commit: how long to wait for more writes before the next `drive`. `None`: no more are expected.
+    pub fn gather_us(&self) -> Option<u64> {
+        self.replica.expects_more_writes().then(|| self.replica.gather_us())
     }
 
     /// Refuses clients and nodes of another cluster, also those of the one that was lost before `kvnode recover` made this one.
@@ -281,8 +298,12 @@ impl Node {
         raft.log().last_index() <= Index(1) && raft.hard_state() == HardState::default()
     }
 
-    /// Prepares a stop: hands leadership to another voter. Returns whether to wait and call it again after the next turn.
+    /// Prepares a stop: hands leadership to another voter, for two election timeouts at most. Returns whether to wait and call it again after the next turn.
     pub fn hand_over(&mut self) -> bool {
+        let now_us = self.replica.clock.now_us;
+        if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.config.election_us()) <= now_us {
+            return false;
+        }
         let raft = &mut self.replica.raft;
         raft.transferring_to().is_some() || raft.transfer_leadership(None).is_ok() || self.requests.parked.len() > 0
     }

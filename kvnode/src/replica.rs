@@ -56,6 +56,7 @@ pub(crate) struct Replica {
     idle_ticks: Option<u32>,
     /// Entries in the last save.
     last_batch_count: u64,
+    last_save_us: u64,
     ticks_without_leader: u32,
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
@@ -111,6 +112,7 @@ impl Replica {
             disk_full: false,
             idle_ticks: Some(0),
             last_batch_count: 0,
+            last_save_us: 0,
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
             committed: Index(0),
@@ -272,7 +274,7 @@ impl Replica {
     /// Prepares and frees files, a little at a time.
     pub(crate) fn maintain(&mut self, state: &State) -> Result<(), data::StoreError> {
         if state.level.level >= RECYCLING_LEVEL {
-            let free_bytes_max = self.config.max_log_bytes.limit(self.store.snapshot());
+            let free_bytes_max = self.config.log_limit(self.store.snapshot());
             self.store.set_recycling(Recycling { free_bytes_max, secret: mix(self.config.seed) });
         }
         if self.is_seal_due() {
@@ -302,6 +304,7 @@ impl Replica {
         self.idle_ticks = None;
         self.slice_for_save(state);
         self.raft.saved(token);
+        self.last_save_us = self.store.last_sync_us();
     }
 
     pub(crate) fn saving(&mut self, entry_count: u64) {
@@ -311,13 +314,14 @@ impl Replica {
 
     /// Whether this leader could begin a save now, and its last one had several entries.
     pub(crate) fn expects_more_writes(&self) -> bool {
-        self.raft.is_leader() && !self.raft.has_outstanding_save() && self.raft.log().unsaved_bytes() > 0 && self.last_batch_count > 1
+        self.raft.is_leader() && !self.raft.has_outstanding_save() && self.last_batch_count > 1
     }
 
-    /// Whether this leader expects more writes, and has fewer than its last save had.
-    pub(crate) fn is_batch_short(&self) -> bool {
-        let log = self.raft.log();
-        self.expects_more_writes() && log.last_index().next().0 - log.first_unsaved().0 < self.last_batch_count
+    /// If this leader has some writes, but fewer than its last save had: half the time of that save. Otherwise 0.
+    pub(crate) fn gather_us(&self) -> u64 {
+        let count = self.raft.log().last_index().next().0 - self.raft.log().first_unsaved().0;
+        let is_short = self.expects_more_writes() && (1..self.last_batch_count).contains(&count);
+        if is_short { (self.last_save_us / 2).min(limits::GATHER_US_MAX) } else { 0 }
     }
 
     // Peers.

@@ -147,8 +147,6 @@ pub(crate) struct Server {
     next_check: Instant,
     watchdog: Watchdog,
     due: Vec<ConnectionAction>,
-    /// How long a stop may wait for the next leader.
-    hand_over_max: Duration,
     /// The cluster has given the place of a lost member to this new disk. This member has said so: its address and name.
     invited_by: Option<(SocketAddr, String)>,
 }
@@ -221,7 +219,6 @@ impl Server {
             next_check: start,
             watchdog: Watchdog::new(start),
             due: Vec::new(),
-            hand_over_max: 2 * tick * election_ticks,
             invited_by: None,
         };
         // Apply the committed part of the log before serving: it holds the members' disk ids.
@@ -253,8 +250,7 @@ impl Server {
 
     /// Lets another voter lead before this node stops. Then clients wait for milliseconds, not for an election.
     fn hand_over(&mut self, events: &mut Events) -> Result<(), Failure> {
-        let until = Instant::now() + self.hand_over_max;
-        while self.node.hand_over() && Instant::now() < until {
+        while self.node.hand_over() {
             self.turn(events)?;
         }
         Ok(())

@@ -360,6 +360,7 @@ impl World {
         for _ in 0..count {
             let rng = &mut self.clerks.rng;
             let timeout_us = if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
+            let timeout_us = timeout_us.max(workload.write_us_max.unwrap_or(0));
             let ask = self.clerks.asks.next(&workload, rng);
             if !self.write_later(number) {
                 self.submit(number, ask, timeout_us);

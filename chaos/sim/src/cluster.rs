@@ -22,7 +22,7 @@ mod requests; // requests to a chosen node
 use std::collections::{BTreeMap, BTreeSet};
 
 use clerk::core::Timeouts;
-use kvnode::ClientId;
+use kvnode::{ClientId, MaxLogBytes};
 use raft::{EntryId, Index, Term};
 use wire::command::{Op, SessionId};
 use wire::{NodeStatus, PeerFrame, Value};
@@ -104,7 +104,7 @@ impl Cluster {
             // In half of the seeds syncs take time, so that a power cut can happen during one; in the others they take none.
             disks: vec![if seed % 2 == 1 { DiskPlan::good(true) } else { DiskPlan::instant() }; node_count],
             segments_for: limits.max_log_bytes.map_or(128 << 10, |bytes| bytes.max(16 << 10)),
-            max_log_bytes: limits.max_log_bytes,
+            max_log_bytes: limits.max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries: limits.max_log_entries,
             ..Plan::calm(seed, node_count)
         };

@@ -443,6 +443,10 @@ impl Disk for WatchedDisk {
     fn last_sync_us(&self) -> u64 {
         self.disk.last_sync_us()
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes()
+    }
 }
 
 impl File for WatchedFile {

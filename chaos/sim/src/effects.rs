@@ -27,6 +27,8 @@ macro_rules! effects {
 effects! {
     /// A process was killed; its operating system ran on.
     Killed = "killed",
+    /// A process has ended after SIGTERM.
+    Stopped = "stopped",
     /// A machine lost power.
     PowerLost = "power-lost",
     /// All machines lost power at once.
@@ -42,6 +44,8 @@ effects! {
     LongGap = "long-gap",
     /// A turn ended in the middle of a deletion of many keys.
     HalfApplied = "half-applied",
+    /// A leader has waited for more writes before a save.
+    Gathered = "gathered",
     /// A tick was handled late.
     LateTick = "late-tick",
     /// Links were cut.

@@ -89,6 +89,12 @@ pub(crate) enum Event {
         death: Death,
         down_us: u64,
     },
+    /// A process that has got SIGTERM ends, unless it must still wait.
+    Stop {
+        node: usize,
+        incarnation: u64,
+        down_us: u64,
+    },
     PowerCut {
         node: usize,
         down_us: u64,

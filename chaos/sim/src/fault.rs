@@ -110,6 +110,8 @@ pub enum Fault {
     Wipe { node: usize, down_us: u64 },
     /// An operator asks for a transfer of leadership. `None`: the leader chooses the next one.
     TransferLeader { to: Option<Target> },
+    /// SIGTERM: a leader hands over before it ends.
+    Stop { target: Target, down_us: u64 },
     /// A machine is lost with its disk. After `down_us` an operator gives its place to a new one. Skipped if a change of the members is under way,
     /// or if the remaining disks would be no majority.
     LoseMachine { node: usize, down_us: u64 },
@@ -180,7 +182,7 @@ impl Fault {
             Fault::WriteError { .. } => FaultKind::WriteErrors,
             Fault::FullDisk { .. } => FaultKind::FullDisks,
             Fault::Wipe { .. } => FaultKind::Wipes,
-            Fault::TransferLeader { .. } => FaultKind::Transfers,
+            Fault::TransferLeader { .. } | Fault::Stop { .. } => FaultKind::Transfers,
             Fault::LoseMachine { .. } => FaultKind::Replacements,
             Fault::RemoveMember { .. } => FaultKind::Removals,
             Fault::LoseMajority { .. } => FaultKind::Recoveries,

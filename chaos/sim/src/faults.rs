@@ -154,6 +154,11 @@ impl World {
                 let to = to.map(|to| self.hosts[self.targets(to)[0]].identity.name.clone());
                 self.ask_as_operator(Ask::TransferLeader { to });
             }
+            Fault::Stop { target, down_us } => {
+                for node in self.targets(*target) {
+                    self.stop(node, self.hosts[node].incarnation, *down_us);
+                }
+            }
             Fault::LoseMachine { node, down_us } => self.lose_machine(*node, *down_us),
             Fault::RemoveMember { node, away_us } => self.remove_member(*node, *away_us),
             Fault::LoseMajority { order, down_us, come_back } => self.lose_majority(order, *down_us, *come_back),

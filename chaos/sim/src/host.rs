@@ -100,6 +100,7 @@ impl Host {
         };
         let mut disk = WatchedDisk::new();
         data::init(&mut disk, &identity, &kvnode::first_entry(members)).expect("an empty disk takes a node");
+        disk.set_space(plan.disk_bytes[node]);
         Host {
             identity,
             disk,

@@ -1,7 +1,7 @@
 //! Starts, drives and kills the processes of the machines.
 
 use data::{FakeDisk, OpenError, Options, Store, StoreError};
-use kvnode::{Event as NodeEvent, ImageError, MaxLogBytes, Node, NodeConfig, NodeError, TooOld};
+use kvnode::{Event as NodeEvent, ImageError, Node, NodeConfig, NodeError, TooOld};
 use raft::Incarnation;
 use wire::RefusedReason;
 
@@ -62,8 +62,8 @@ impl World {
             election_ticks: ticks.election_ticks,
             heartbeat_ticks: ticks.heartbeat_ticks,
             tick_us: ticks.tick_us,
-            max_data_bytes: None,
-            max_log_bytes: self.plan.max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
+            max_data_bytes: self.plan.max_data_bytes[node],
+            max_log_bytes: self.plan.max_log_bytes,
             first_admin: None,
             max_log_entries: self.plan.max_log_entries,
             bounds: self.plan.workload.bounds,
@@ -147,6 +147,22 @@ impl World {
             }
         }
         self.close_connections(node, death);
+    }
+
+    /// A process has got SIGTERM. As in the server, it hands over between its turns, finishes its work, and seals its log.
+    pub(crate) fn stop(&mut self, node: usize, incarnation: u64, down_us: u64) {
+        let is_paused = self.is_paused(node);
+        let host = &mut self.hosts[node];
+        let Some(running) = host.process.as_mut().filter(|_| host.incarnation == incarnation && !self.calm) else { return };
+        if is_paused || host.syncing || running.hand_over() || running.has_work() {
+            self.turn(node, TurnKind::Timer);
+            return self.after(TURN_US, Event::Stop { node, incarnation, down_us });
+        }
+        self.report.effects[Effect::Stopped] += 1;
+        match running.seal() {
+            Ok(()) => self.kill(node, Death::Process, Some(down_us)),
+            Err(error) => self.die_of(node, &error),
+        }
     }
 
     // Time.
@@ -233,12 +249,17 @@ impl World {
     /// Passes an input to a running node, and drives the node now or with a later input: a turn of the real loop reads all that has arrived.
     pub(crate) fn pass_input(&mut self, node: usize, source: Source, input: impl FnOnce(&mut Process)) {
         let host = &mut self.hosts[node];
-        if self.waking != Some(node) && host.paused_until_us <= self.now_us && host.rng.u32(0..3) > 0 {
+        let is_due = self.waking != Some(node) && host.paused_until_us <= self.now_us && host.rng.u32(0..3) > 0;
+        let Some(running) = &mut host.process else { return };
+        if is_due && (source == Source::Peer || running.gather_us().is_none()) {
             return self.with_node(node, source, input);
         }
-        if let Some(running) = &mut host.process {
-            input(running);
-            host.inputs += 1;
+        input(running);
+        host.inputs += 1;
+        if is_due {
+            let (wait_us, incarnation) = (running.gather_us().unwrap_or(0), host.incarnation);
+            self.report.effects[Effect::Gathered] += u64::from(wait_us > 0);
+            self.after(wait_us, Event::TurnDue { node, incarnation });
         }
     }
 

@@ -9,11 +9,10 @@ use std::fmt;
 use std::time::Duration;
 
 use fastrand::Rng;
-use kvnode::Bounds;
-use kvnode::LINK_OUTPUT_BYTES_MAX;
 use kvnode::link::LinkTimeouts;
+use kvnode::{Bounds, LINK_OUTPUT_BYTES_MAX, MaxLogBytes};
 
-use crate::fault::Planned;
+use crate::fault::{Fault, Planned, Target};
 use crate::fault_kind::FaultKind;
 use crate::network_plan::{LinkQuality, NetworkPlan};
 use crate::profile::Profile;
@@ -43,10 +42,14 @@ pub struct Plan {
     pub network: NetworkPlan,
     /// The log size for which segments are chosen: a segment is a quarter of this.
     pub segments_for: u64,
-    /// The log size in bytes above which a snapshot is taken; `None`: never. Tiny, so that snapshots are frequent.
-    pub max_log_bytes: Option<u64>,
+    /// The log size in bytes above which a snapshot is taken. Tiny, so that snapshots are frequent.
+    pub max_log_bytes: MaxLogBytes,
     /// The same in entries.
     pub max_log_entries: Option<u64>,
+    /// `--max-data-bytes` of each node.
+    pub max_data_bytes: Vec<Option<u64>>,
+    /// The size of each node's disk until the faults end; `None`: unlimited.
+    pub disk_bytes: Vec<Option<u64>>,
     /// The order in which nodes are chosen for the majority that must serve while the others are in the state of `rest`.
     pub core_order: Vec<usize>,
     /// The state of each node that is not chosen.
@@ -131,7 +134,7 @@ impl Plan {
     pub fn draw(seed: u64, node_count: usize, profile: Profile) -> Plan {
         let mut rng = stream(seed, "kinds");
         let kinds: BTreeSet<FaultKind> = FaultKind::ALL.into_iter().filter(|kind| rng.u32(0..100) < profile.chance(*kind)).collect();
-        let is_calm = profile == Profile::Calm;
+        let is_calm = matches!(profile, Profile::Calm | Profile::Large);
         let has = |kind: FaultKind| kinds.contains(&kind);
 
         let mut rng = stream(seed, "workload");
@@ -218,7 +221,7 @@ impl Plan {
         let mut core_order: Vec<usize> = (0..node_count).collect();
         rng.shuffle(&mut core_order);
         let rest = (0..node_count).map(|_| Rest::ALL[rng.usize(0..Rest::ALL.len())]).collect();
-        Plan {
+        let mut plan = Plan {
             seed,
             profile,
             node_count,
@@ -232,11 +235,56 @@ impl Plan {
             disks,
             network,
             segments_for,
-            max_log_bytes,
+            max_log_bytes: max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries,
+            max_data_bytes: vec![None; node_count],
+            disk_bytes: vec![None; node_count],
             core_order,
             rest,
             sabotage: false,
+        };
+        let mut rng = stream(seed, "scale");
+        match profile {
+            Profile::Large => plan.make_large(&mut rng),
+            Profile::Calm | Profile::Sizes => {}
+            _ => {
+                if rng.bool() {
+                    plan.scale_defaults(&mut rng);
+                }
+                if rng.u32(0..8) == 0 {
+                    plan.max_data_bytes.fill_with(|| Some(rng.u64(2_000..12_000)));
+                }
+            }
+        }
+        plan
+    }
+
+    /// The default limit of the log, scaled down together with the slices of snapshots.
+    fn scale_defaults(&mut self, rng: &mut Rng) {
+        (self.max_log_bytes, self.max_log_entries) = (MaxLogBytes::Default, None);
+        self.workload.bounds = Bounds {
+            log_bytes_default: rng.u64(300..3_000),
+            log_entries_default: rng.u64(10..400),
+            slice_bytes: rng.usize(30..300),
+            scan_stall_us: rng.u64(0..20_000),
+            ..self.workload.bounds
+        };
+    }
+
+    /// See `Profile::Large`.
+    fn make_large(&mut self, rng: &mut Rng) {
+        self.workload = Workload { cache_count: 0, ..self.workload.clone().large(rng) };
+        self.scale_defaults(rng);
+        self.segments_for = 16 << 10;
+        self.disk_bytes.fill(rng.bool().then_some(256 << 10));
+        match rng.u32(0..4) {
+            0 => self.disk_bytes[0] = Some(96 << 10),
+            1 => self.max_data_bytes[0] = Some(20 << 10),
+            2 => {
+                let stop = |at_us| Planned { at_us, fault: Fault::Stop { target: Target::Leader, down_us: 300_000 } };
+                self.faults = vec![stop(3_000_000), stop(6_000_000)];
+            }
+            _ => {}
         }
     }
 

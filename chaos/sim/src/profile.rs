@@ -33,10 +33,12 @@ pub enum Profile {
     Caches,
     /// All kinds of faults, at a high rate.
     Storm,
+    /// Steady overwrites of a large state. At most one node lacks space or is stopped, and every write must be done in time.
+    Large,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 12] = [
+    pub const ALL: [Profile; 13] = [
         Profile::Default,
         Profile::Calm,
         Profile::Network,
@@ -49,6 +51,7 @@ impl Profile {
         Profile::Registry,
         Profile::Caches,
         Profile::Storm,
+        Profile::Large,
     ];
 
     /// The name on the command line.
@@ -66,6 +69,7 @@ impl Profile {
             Profile::Registry => "registry",
             Profile::Caches => "caches",
             Profile::Storm => "storm",
+            Profile::Large => "large",
         }
     }
 
@@ -90,7 +94,7 @@ impl Profile {
         let rarely = usual / 4;
         match self {
             Profile::Default | Profile::Bank | Profile::Registry | Profile::Caches => usual,
-            Profile::Calm => 0,
+            Profile::Calm | Profile::Large => 0,
             Profile::Storm => 100,
             Profile::Network if is_networks => 80,
             Profile::Network => {

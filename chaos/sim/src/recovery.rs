@@ -5,6 +5,7 @@ use clerk::Op;
 use crate::disk::Process;
 use crate::effects::Effect;
 use crate::event::{Death, Event};
+use crate::failure::{FailureKind, broken};
 use crate::fault::{Cut, Target};
 use crate::network_plan::LinkQuality;
 use crate::plan::{DiskPlan, Rest, Ticks};
@@ -22,7 +23,23 @@ pub(crate) fn bound_us(ticks: &Ticks) -> u64 {
 /// The time between two kills of a restless node.
 const KILL_INTERVAL_US: u64 = 700_000;
 
+/// A cluster without faults is formed by then.
+const FORMED_US: u64 = 2_000_000;
+
 impl World {
+    /// For runs whose majority was always healthy: every write must have been done in time.
+    pub(crate) fn check_progress(&self) {
+        let Some(write_us_max) = self.plan.workload.write_us_max else { return };
+        for call in self.clerks.calls.iter().filter(|call| call.ask.is_write() && call.called_us >= FORMED_US) {
+            let due_us = call.called_us + write_us_max;
+            let is_done = matches!(call.outcome, Some(Ok(_))) && call.returned_us <= Some(due_us);
+            if !is_done && due_us <= self.now_us {
+                let detail = format!("{call}: {}\n{}", ended(call.outcome.as_ref()), self.describe());
+                broken(FailureKind::Liveness, "with a healthy majority every write is done in time", detail);
+            }
+        }
+    }
+
     /// Ends the faults for a majority.
     pub(crate) fn calm_core(&mut self) {
         self.calm = true;
@@ -146,7 +163,9 @@ impl World {
 
     fn write_late(&mut self, clerk: u64) -> usize {
         let value = format!("late {};", self.clerks.calls.len()).into_bytes();
-        self.submit(clerk, Op::Put { key: b"h0", value: &value }.into(), bound_us(&self.plan.ticks))
+        let may_be_full = self.plan.max_data_bytes.iter().all(Option::is_some);
+        let op = if may_be_full { Op::Delete { key: b"h0" } } else { Op::Put { key: b"h0", value: &value } };
+        self.submit(clerk, op.into(), bound_us(&self.plan.ticks))
     }
 
     /// Whether that write has succeeded. Older clients may be told that their sessions have expired, which is allowed; a new one may not.

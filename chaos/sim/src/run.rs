@@ -136,6 +136,7 @@ impl Run {
                 let end_us = self.world.plan.faulty_us;
                 self.world.until(end_us.min(until_us), |_| false);
                 if self.world.now_us == end_us {
+                    self.world.check_progress();
                     self.world.calm_core();
                     self.phase = Phase::Core { deadline_us: end_us + bound_us(&self.world.plan.ticks) };
                 }

@@ -150,6 +150,9 @@ fn draw_one(kind: FaultKind, scope: &Scope, rng: &mut Rng) -> Fault {
             let free = if rng.bool() { rng.u64(0..100) } else { rng.u64(0..5_000) };
             Fault::FullDisk { target, free, for_us: rng.u64(1_000_000..longest_us) }
         }
+        FaultKind::Transfers if rng.u32(0..3) == 0 => {
+            Fault::Stop { target: [Target::Leader, Target::Leader, Target::All, anybody(rng)][rng.usize(0..4)], down_us: down_us(rng) }
+        }
         FaultKind::Transfers => {
             // Usually to another node: a transfer to the leader itself does nothing.
             let to = match rng.u32(0..4) {

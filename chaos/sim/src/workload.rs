@@ -52,10 +52,12 @@ pub struct Workload {
     pub refusal: f64,
     /// The mean time between two client faults: a clerk is cut off, interrupted or lost, or its connections are reset. `None`: no such faults.
     pub fault_every_us: Option<u64>,
+    /// Every write must be done within this time. `None`: faults may prevent that.
+    pub write_us_max: Option<u64>,
 }
 
 /// The relative frequency of each call.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub struct Weights {
     pub get: u32,
     pub put: u32,
@@ -112,6 +114,7 @@ impl Workload {
             history_bytes_max: if rng.u32(0..4) > 0 { rng.usize(500..20_000) } else { defaults.history_bytes_max },
             chunk_bytes_max: if rng.u32(0..4) > 0 { rng.usize(200..4_000) } else { defaults.chunk_bytes_max },
             deleted_keys_max: if rng.u32(0..4) > 0 { rng.usize(1..=2) } else { defaults.deleted_keys_max },
+            ..defaults
         };
         let timeouts = match rng.u32(0..32) {
             0 => Timeouts::default(),
@@ -148,6 +151,7 @@ impl Workload {
             stall,
             refusal,
             fault_every_us: (rng.u32(0..4) > 0).then(|| rng.u64(200_000..2_000_000)),
+            write_us_max: None,
         };
         match sizes {
             0 => workload.of_every_size(),
@@ -164,6 +168,22 @@ impl Workload {
     /// Avoids tiny snapshot chunks: megabytes in chunks of a few hundred bytes would take longer than the run.
     fn in_whole_chunks(self) -> Workload {
         Workload { bounds: Bounds { chunk_bytes_max: Bounds::default().chunk_bytes_max, ..self.bounds }, ..self }
+    }
+
+    /// Steady overwrites of a state that is many times larger than each limit of a node.
+    pub(crate) fn large(self, rng: &mut Rng) -> Workload {
+        Workload {
+            follower_count: 0,
+            calls_per_s: rng.u64(150..400),
+            weights: Weights { get: 2, put: 60, delete: 1, ..Weights::default() },
+            hot_keys: 200,
+            write_us_max: Some(1_000_000),
+            short_lived: 0.0,
+            padding_len: 600,
+            bounds: Bounds { view_bytes_max: 2_000, history_bytes_max: 2_000, ..Bounds::default() },
+            timeouts: Timeouts::default(),
+            ..self.calm()
+        }
     }
 
     /// The same without client faults and unusual settings.

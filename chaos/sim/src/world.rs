@@ -168,6 +168,7 @@ impl World {
                     self.kill(node, death, Some(down_us));
                 }
             }
+            Event::Stop { node, incarnation, down_us } => self.stop(node, incarnation, down_us),
             Event::PowerCut { node, down_us } => {
                 if !self.calm {
                     self.kill(node, Death::Power, Some(down_us));

@@ -58,7 +58,7 @@ fn run_range(node_count: usize, seeds: u64) {
     println!("seeds={first}..{} nodes={node_count} (again with: KVRAFT_SEED={first})", first + seeds - 1);
     let run_seed = |seed| run(&Plan::draw(seed, node_count, Profile::Default));
     let reports: Vec<Report> = (first..first + seeds).map(run_seed).collect();
-    let counts: [(&str, Count); 36] = [
+    let counts: [(&str, Count); 38] = [
         ("acknowledged", |r| r.acknowledged),
         ("reads", |r| r.reads),
         ("scans", |r| r.scans),
@@ -94,6 +94,8 @@ fn run_range(node_count: usize, seeds: u64) {
         ("truncations", |r| r.truncations),
         ("overtaken_saves", |r| r.overtaken_saves),
         ("leader_transfers", |r| r.effects[Effect::LeaderTransferred]),
+        ("stops", |r| r.effects[Effect::Stopped]),
+        ("gatherings", |r| r.effects[Effect::Gathered]),
         ("member_changes", |r| r.effects[Effect::MemberReplaced] + r.effects[Effect::MemberAdded]),
     ];
     let line: Vec<String> = counts.iter().map(|(name, count)| format!("{name}={}", sum(&reports, count))).collect();
@@ -178,6 +180,26 @@ fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
 #[test]
 fn reads_from_memory_are_never_out_of_date_under_random_faults() {
     run_profile(Profile::Caches, &[(|r| r.cached_reads, share(1_000)), (|r| r.buffered_writes, 0)]);
+}
+
+#[test]
+fn overwrites_of_a_large_state_are_done_in_time_while_a_majority_is_healthy() {
+    let first = first_seed();
+    println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
+    for seed in first..first + share(20) {
+        let report = run(&Plan::draw(seed, 3, Profile::Large));
+        assert!(report.snapshots > 0, "inconclusive: {report:?}");
+    }
+}
+
+#[test]
+fn a_leader_at_its_limit_of_memory_hands_over_to_a_majority_with_higher_limits() {
+    let hands_over = |small| {
+        let mut plan = Plan { faults: Vec::new(), disk_bytes: vec![None; 3], faulty_us: 4_000_000, ..Plan::draw(1, 3, Profile::Large) };
+        plan.max_data_bytes = (0..3).map(|node| Some(if node == small { 20 << 10 } else { 1 << 20 })).collect();
+        run(&plan).leader_changes > 1
+    };
+    assert!((0..3).any(hands_over));
 }
 
 /// The only assumption about clocks: that of a client is at most 5 % slower than that of any node.

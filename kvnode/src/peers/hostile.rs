@@ -35,10 +35,11 @@ fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
 #[test]
 fn a_leader_waits_for_more_writes_only_if_the_last_batch_had_more() {
     let mut leader = Member::leader();
+    leader.disk.set_sync_us(100);
     let mut batch = |count: usize| {
-        assert!(!leader.node.replica.is_batch_short(), "there is nothing to save");
+        assert!(leader.node.replica.gather_us() == 0, "there is nothing to save");
         let replica = &mut leader.node.replica;
-        let waits: Vec<bool> = (0..count).map(|_| replica.append(b"never applied").is_ok() && replica.is_batch_short()).collect();
+        let waits: Vec<bool> = (0..count).map(|_| replica.append(b"never applied").is_ok() && replica.gather_us() > 0).collect();
         leader.drive();
         waits
     };

@@ -8,9 +8,7 @@ use raft::Index;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
-use crate::limits::{
-    LOG_ENTRIES_DEFAULT, LOG_ENTRIES_PER_KEYS, LONG_SLICE_BYTES_MAX, SLICE_BYTES_MAX, SMALL_STATE_BYTES_MAX, SNAPSHOT_PAUSE_US,
-};
+use crate::limits::{LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PAUSE_US};
 use crate::replica::Replica;
 use crate::state::State;
 use crate::state::image::{ImageEncoder, SliceStatus};
@@ -18,7 +16,7 @@ use crate::state::image::{ImageEncoder, SliceStatus};
 impl Replica {
     /// Whether the log is too long to accept writes.
     pub(crate) fn log_is_full(&self) -> bool {
-        let limit = self.config.max_log_bytes.limit(self.store.snapshot());
+        let limit = self.config.log_limit(self.store.snapshot());
         self.store.log_bytes().saturating_add(self.raft.log().unsaved_bytes() as u64) > limit.saturating_mul(4)
     }
 
@@ -30,14 +28,14 @@ impl Replica {
     /// Whether the log is longer than `times` its limit.
     fn log_is_longer_than(&self, times: u64, state: &State) -> bool {
         let entries_max = self.config.max_log_entries.or_else(|| self.default_entries_max(state));
-        self.store.log_bytes() > self.config.max_log_bytes.limit(self.store.snapshot()).saturating_mul(times)
+        self.store.log_bytes() > self.config.log_limit(self.store.snapshot()).saturating_mul(times)
             || entries_max.is_some_and(|max| self.store.log_entries() >= max.saturating_mul(times))
     }
 
     /// The default limit of entries. `None`: the operator has set a limit of entries or bytes.
     fn default_entries_max(&self, state: &State) -> Option<u64> {
         let is_default = self.config.max_log_entries.is_none() && self.config.max_log_bytes == MaxLogBytes::Default;
-        is_default.then(|| LOG_ENTRIES_DEFAULT.max(state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS))
+        is_default.then(|| self.config.bounds.log_entries_default.max(state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS))
     }
 
     fn is_snapshot_due(&self, state: &State) -> bool {
@@ -72,7 +70,7 @@ impl Replica {
                 ImageEncoder::begin(state)
             }
         };
-        let is_small = state.keyspace.data_bytes() < SMALL_STATE_BYTES_MAX;
+        let is_small = state.keyspace.data_bytes() < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
         let sliced = if self.own_snapshot.is_written { SliceStatus::End } else { self.write_slice(state, &mut taking, is_small)? };
         // Finish in the next tick: by then the disk has most of the data, and the sync is short.
         let is_due = sliced == SliceStatus::End && (is_small || self.own_snapshot.is_written);
@@ -107,10 +105,12 @@ impl Replica {
     fn write_slice(&mut self, state: &mut State, taking: &mut ImageEncoder, is_small: bool) -> Result<SliceStatus, StoreError> {
         // A snapshot that is late must grow as fast as the log, or the leader will soon refuse writes.
         let late_len = if self.log_is_longer_than(2, state) { self.store.last_batch_len() } else { 0 };
-        let slice_len = usize::try_from(late_len).unwrap_or(usize::MAX).clamp(SLICE_BYTES_MAX, LONG_SLICE_BYTES_MAX);
+        let slice_len = usize::try_from(late_len)
+            .unwrap_or(usize::MAX)
+            .clamp(self.config.bounds.slice_bytes, LONG_SLICE_SLICES * self.config.bounds.slice_bytes);
         let content = &mut self.own_snapshot.content;
         content.clear();
-        let bytes_max = if is_small { LONG_SLICE_BYTES_MAX } else { slice_len };
+        let bytes_max = if is_small { LONG_SLICE_SLICES * self.config.bounds.slice_bytes } else { slice_len };
         let sliced = taking.slice(state, bytes_max, content);
         if sliced != SliceStatus::CutOff {
             self.store.write_snapshot(content)?;
@@ -143,7 +143,7 @@ impl Replica {
     /// Deletes the log up to the snapshot, except for a tail for followers that are a little behind: half the limit of bytes, and at most half the default
     /// limit of entries. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
-        let limit = self.config.max_log_bytes.limit(self.store.snapshot());
+        let limit = self.config.log_limit(self.store.snapshot());
         let mut to = self.store.tail_start(limit / 2);
         if let Some(entries_max) = self.default_entries_max(state) {
             // Each entry needs 24 bytes of memory, and time at a start.

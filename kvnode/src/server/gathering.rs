@@ -11,17 +11,15 @@ use nix::poll::{PollFd, PollFlags, ppoll};
 
 use super::Server;
 use super::connection::ListenerKind;
-use super::limits::GATHER_MAX;
 use crate::exit::Failure;
+use crate::limits::GATHER_US_MAX;
 
 impl Server {
     /// Reads requests while writes keep arriving. If the batch is then smaller than the last one, waits for more: for half the time of the last sync at most.
     pub(super) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
-        if !self.node.replica.expects_more_writes() {
-            return Ok(());
-        }
-        let until = Instant::now() + GATHER_MAX;
-        let mut wait_left = Duration::from_micros(self.node.store().last_sync_us() / 2);
+        let Some(wait_us) = self.node.gather_us().filter(|_| self.node.raft().log().unsaved_bytes() > 0) else { return Ok(()) };
+        let until = Instant::now() + Duration::from_micros(GATHER_US_MAX);
+        let mut wait_left = Duration::from_micros(wait_us);
         while self.may_read_more()
             && let start = Instant::now()
             && start < until
@@ -32,7 +30,7 @@ impl Server {
             if self.node.raft().log().last_index() > last_index {
                 continue;
             }
-            if !self.node.replica.is_batch_short() || wait_left.is_zero() || !self.may_read_more() {
+            if self.node.replica.gather_us() == 0 || wait_left.is_zero() || !self.may_read_more() {
                 break;
             }
             // mio would round the time up to a millisecond. After an error the loop just comes back sooner.

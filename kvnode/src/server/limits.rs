@@ -19,9 +19,6 @@ pub(crate) const LONG_PIPELINE_BYTES_MIN: usize = 1 << 10;
 /// A turn that has taken this long polls again before it reads clients. A poll takes about a microsecond.
 pub(crate) const POLL_AGAIN_AFTER: Duration = Duration::from_micros(30);
 
-/// Longest time to read and await more writes before a sync. One slow sync must not delay the next batch, too.
-pub(crate) const GATHER_MAX: Duration = Duration::from_millis(2);
-
 /// Bytes read from one connection in one turn, so that none delays the others.
 pub(crate) const TURN_CONNECTION_BYTES_MAX: usize = 1 << 20;
 

@@ -96,6 +96,7 @@ impl Display for Fault {
             Fault::Wipe { node, down_us } => write!(f, "wipe the directory of n{}, down for {}", node + 1, Ms(*down_us)),
             Fault::TransferLeader { to: Some(to) } => write!(f, "transfer leadership to {to}"),
             Fault::TransferLeader { to: None } => f.write_str("transfer leadership to any node"),
+            Fault::Stop { target, down_us } => write!(f, "stop {target}, down for {}", Ms(*down_us)),
             Fault::LoseMachine { node, down_us } => write!(f, "the machine of n{} is lost, and replaced {} later", node + 1, Ms(*down_us)),
             Fault::RemoveMember { node, away_us } => {
                 write!(f, "remove n{} from the members, and add it again after {}", node + 1, Ms(*away_us))
