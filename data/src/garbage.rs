@@ -12,6 +12,7 @@ pub(crate) const TEMPORARY: &str = ".tmp";
 #[derive(Debug)]
 pub(crate) struct Garbage {
     path: String,
+    has_name: bool,
     file: Box<dyn File>,
     len: u64,
 }
@@ -29,17 +30,24 @@ impl Garbage {
         let garbage = path.to_owned() + TEMPORARY;
         disk.rename(path, &garbage)?;
         disk.sync_dir(parent(path))?;
-        Ok(Some(Garbage { path: garbage, file, len }))
+        Ok(Some(Garbage { path: garbage, has_name: true, file, len }))
+    }
+
+    /// Opens a large file that is about to lose its name. Its blocks then stay until it is shortened, or the process ends.
+    pub(crate) fn hold(disk: &mut dyn Disk, path: &str) -> Option<Garbage> {
+        let file = disk.open(path).ok()?;
+        let len = file.size().ok().filter(|len| *len > TRIM_SLICE_LEN)?;
+        Some(Garbage { path: path.to_owned(), has_name: false, file, len })
     }
 
     /// Frees the next slice. Returns `None` after the last.
-    pub(crate) fn shorten(mut self, disk: &mut dyn Disk) -> io::Result<Option<Garbage>> {
-        if self.len <= TRIM_SLICE_LEN {
+    pub(crate) fn shorten(mut self, disk: &mut dyn Disk, slice_len: u64) -> io::Result<Option<Garbage>> {
+        if self.len <= slice_len {
             // This needs no sync: the next start deletes the file if the name comes back.
-            disk.remove(&self.path)?;
+if self.has_name {            disk.remove(&self.path)?;}
             return Ok(None);
         }
-        self.len -= TRIM_SLICE_LEN;
+        self.len -= slice_len;
         self.file.set_len(self.len)?;
         Ok(Some(self))
     }

@@ -53,6 +53,8 @@ pub const SNAPSHOT_SYNC_LEN: u64 = 4 << 20;
 /// Bytes of an unneeded file that are freed at once. It takes one or two milliseconds if the system tells the device about freed blocks, otherwise
 /// less.
 pub const TRIM_SLICE_LEN: u64 = 1 << 20;
+/// After a long batch a slice is this many times as long: files must be freed faster than the log and its snapshots are written.
+pub const TRIM_PACE: u64 = 4;
 /// With more unneeded segments than this, freeing is sped up. It is twice what one compaction leaves.
 pub const TRIM_LATE_SEGMENTS: u64 = 8;
 /// With more unneeded snapshots than this, freeing is sped up. One may be pinned by a transfer.

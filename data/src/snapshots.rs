@@ -13,7 +13,7 @@ use raft::{ClusterId, CoverageMarks, EntryId, TERM_AND_INDEX_LIMIT};
 
 use crate::disk::{Disk, File, create_anew};
 use crate::error::{OpenError, StoreError};
-use crate::garbage::TEMPORARY;
+use crate::garbage::{Garbage, TEMPORARY};
 use crate::limits::{SNAPSHOT_READ_LEN, SNAPSHOT_SYNC_LEN};
 use crate::replacement::NEW;
 use crate::snapshot::{
@@ -37,6 +37,8 @@ pub(crate) struct Snapshots {
     /// The complete snapshot that was read last.
     reader: Option<(SnapshotInfo, Box<dyn File>)>,
     no_space: bool,
+    /// Files that were aborted or overwritten, and are not freed yet.
+    pub(crate) garbage: Vec<Garbage>,
 }
 
 #[derive(Debug)]
@@ -144,6 +146,7 @@ impl Snapshots {
             incoming: None,
             reader: None,
             no_space: false,
+garbage: Vec::new(),
         })
     }
 
@@ -205,7 +208,7 @@ impl Snapshots {
 
     pub(crate) fn abort(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
         match self.taking.take() {
-            Some(taking) => remove(disk, &taking_path(taking.encoder.meta().last)),
+            Some(taking) => self.remove(disk, &taking_path(taking.encoder.meta().last)),
             None => Ok(()),
         }
     }
@@ -240,7 +243,7 @@ impl Snapshots {
 
     pub(crate) fn abort_incoming(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
         match self.incoming.take() {
-            Some(_) => remove(disk, INCOMING),
+            Some(_) => self.remove(disk, INCOMING),
             None => Ok(()),
         }
     }
@@ -258,7 +261,7 @@ impl Snapshots {
         let is_possible = last.index.0 < TERM_AND_INDEX_LIMIT - 1 && last.term.0 < TERM_AND_INDEX_LIMIT;
         let is_newer = self.newest.is_none_or(|newest| newest.meta.last < last);
         let Some(meta) = meta.filter(|_| is_newer && is_possible) else {
-            remove(disk, INCOMING)?;
+            self.remove(disk, INCOMING)?;
             return Ok(None);
         };
         // An unfinished snapshot of our own that ends earlier is no longer useful.
@@ -331,6 +334,7 @@ impl Snapshots {
     /// Renames a synced file to its final name.
     fn publish(&mut self, disk: &mut dyn Disk, path: &str, info: SnapshotInfo) -> Result<Option<SnapshotInfo>, StoreError> {
         let last = info.meta.last;
+        let overwritten = Garbage::hold(disk, &snapshot_path(last));
         let renamed = disk.rename(path, &snapshot_path(last));
         if self.settle(disk, path, "rename", renamed)?.is_none() {
             return Ok(None);
@@ -338,9 +342,19 @@ impl Snapshots {
         // If this fails, it is unknown whether the name is durable, so it is an error.
         disk.sync_dir(SNAPSHOT_DIR).map_err(store_error(SNAPSHOT_DIR, "sync"))?;
         self.reader.take_if(|(info, _)| info.meta.last == last);
+        self.garbage.extend(overwritten);
         let replaced = self.newest.replace(info).map(|newest| newest.meta.last);
         self.older.extend(replaced.filter(|replaced| *replaced != last));
         Ok(Some(info))
+    }
+
+    /// Deletes an unfinished file, if it exists.
+    fn remove(&mut self, disk: &mut dyn Disk, path: &str) -> Result<(), StoreError> {
+        self.garbage.extend(Garbage::hold(disk, path));
+        match disk.remove(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(store_error(path, "remove")(error)),
+            _ => Ok(()),
+        }
     }
 
     /// Handles the result of a step on an unfinished file. `None`: the disk was full, and the file was deleted.
@@ -348,10 +362,7 @@ impl Snapshots {
         match result {
             Err(error) if is_no_space(&error) => {
                 self.no_space = true;
-                match disk.remove(path) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => Err(store_error(path, "remove")(error)),
-                    _ => Ok(None),
-                }
+                self.remove(disk, path).map(|()| None)
             }
             other => other.map(Some).map_err(store_error(path, what)),
         }
@@ -397,10 +408,6 @@ fn append(file: &dyn File, len: u64, bytes: &[u8], is_log_idle: bool) -> io::Res
     file.write_at(len, bytes)?;
     file.write_behind(len, bytes.len() as u64);
     Ok(())
-}
-
-fn remove(disk: &mut dyn Disk, path: &str) -> Result<(), StoreError> {
-    disk.remove(path).map_err(store_error(path, "remove"))
 }
 
 /// Whether a file operation has failed because the disk is full.

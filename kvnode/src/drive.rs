@@ -102,7 +102,7 @@ impl Node {
         let sync_us = self.replica.store.last_sync_us();
         self.counters.syncs_us += sync_us;
         self.counters.synced(sync_us, self.replica.clock.now_us);
-        self.replica.saved(token, &self.state);
+        self.replica.saved(token);
         self.role_may_have_changed();
         // The messages that came during the sync are not handled yet. If there are other voters, they may have elected a leader.
         if sync_us > self.replica.config.election_us() && self.replica.raft.is_leader() && !self.replica.is_sole_voter() {

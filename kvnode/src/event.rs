@@ -49,6 +49,4 @@ pub enum Event {
         /// The refusal to send to the peer.
         refused: Refused,
     },
-    /// Too much was written while a snapshot was taken: it was aborted, and is started again.
-    SnapshotCutOff,
 }

@@ -59,7 +59,7 @@ pub struct Bounds {
     pub session_idle_ms_max: u64,
     /// Bytes of keys and values in one page of a scan, unless a single item is larger.
     pub page_bytes_max: usize,
-    /// Bytes of old values kept for frozen views.
+    /// See `VIEW_BYTES_MAX`.
     pub view_bytes_max: usize,
     /// Memory for the latest changes of keys.
     pub history_bytes_max: usize,
@@ -95,7 +95,7 @@ impl Default for Bounds {
     }
 }
 
-/// Bytes of old values kept for all frozen views. Above it the view that keeps most is dropped.
+/// Bytes of old values that a stalled scan may keep. All scans together may keep this much more than the size of the data.
 pub const VIEW_BYTES_MAX: usize = 64 << 20;
 
 /// Newer keys that one slice of a view may skip, at some 50 ns each.
@@ -157,7 +157,10 @@ pub const SCAN_STALL_US: u64 = 10_000_000;
 pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 
 /// With many keys, the limit is one entry per this many keys if that is more, since the cost of a snapshot grows with the keys.
-pub const LOG_ENTRIES_PER_KEYS: u64 = 8;
+pub const LOG_ENTRIES_PER_KEYS: u64 = 2;
+
+/// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of the snapshot at most.
+pub const SNAPSHOT_PACE: u64 = 2;
 
 /// Bytes in an ordinary slice of a snapshot. It takes a fraction of a millisecond to encode, and one or two to write.
 pub const SLICE_BYTES_MAX: usize = 256 << 10;
@@ -172,7 +175,7 @@ pub const SMALL_STATE_SLICES: usize = 4;
 /// A long slice has the length of this many ordinary ones at most.
 pub const LONG_SLICE_SLICES: usize = 16;
 
-/// Pause before the next snapshot, after one that was aborted or found the disk full.
+/// Pause before the next snapshot, after one that found the disk full.
 pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;
 
 /// Snapshot chunks sent per tick to all peers together: 50 MB/s with ticks of 10 ms, which does not delay entries.

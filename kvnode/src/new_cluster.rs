@@ -72,11 +72,7 @@ impl Survivor {
         let Survivor { mut state, hard_state } = self;
         state.members = only_member(&state.members, new);
         let (position, mut image) = (state.position, ImageEncoder::begin(&mut state));
-        let content = |out: &mut Vec<u8>| match image.slice(&mut state, SLICE_BYTES_MAX, out) {
-            SliceStatus::More => true,
-            SliceStatus::End => false,
-            SliceStatus::CutOff => unreachable!("nothing writes meanwhile"),
-        };
+        let content = |out: &mut Vec<u8>| image.slice(&mut state, SLICE_BYTES_MAX, out) == SliceStatus::More;
         data::replace(disk, new, hard_state, position, content)?;
         Ok(position.last)
     }

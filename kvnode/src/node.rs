@@ -95,7 +95,7 @@ impl Node {
         self.replica.tick(ticks, now_us);
         let (election_ticks, has_leader) = (self.replica.config.election_ticks, self.leader().is_some());
         self.replica.announcements.tick(&self.state.members, ticks, election_ticks, has_leader);
-        self.requests.scans.close_idle(&mut self.state.keyspace, now_us);
+        self.requests.scans.close_idle(&mut self.state.keyspace, &self.replica.config.bounds, now_us);
         self.state.free_some();
         self.role_may_have_changed();
         self.replica.announce_members(&self.state.members);

@@ -300,9 +300,9 @@ impl Replica {
         self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
     }
 
-    pub(crate) fn saved(&mut self, token: SaveToken, state: &State) {
+    pub(crate) fn saved(&mut self, token: SaveToken) {
         self.idle_ticks = None;
-        self.slice_for_save(state);
+        self.pace_snapshot();
         self.raft.saved(token);
         self.last_save_us = self.store.last_sync_us();
     }

@@ -134,8 +134,9 @@ impl State {
         self.retired = Some(old.keyspace);
     }
 
-    /// Frees some keys of a replaced state.
+    /// Frees some keys of a replaced state, and old values of closed views.
     pub(crate) fn free_some(&mut self) {
+        self.keyspace.free_old_values(FREED_KEYS_PER_TICK);
         self.retired.take_if(|retired| !retired.drop_some(FREED_KEYS_PER_TICK));
     }
 

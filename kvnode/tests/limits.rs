@@ -187,6 +187,20 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
 }
 
 #[test]
+fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
+    let mut node = Alone::with(&FakeDisk::new(), |config| {
+        config.max_log_bytes = MaxLogBytes::Default;
+        config.bounds = Bounds { log_bytes_default: 10_000, slice_bytes: 1_000, view_bytes_max: 1_000, ..config.bounds };
+    });
+    for number in 1000..1900 {
+        node.write(number, &Op::Put { key: format!("k{}", number * 37 % 100).as_bytes(), value: &[1; 10_000] });
+        node.drive();
+        assert!(matches!(node.replies.0.pop(), Some((_, Reply::Written(_)))));
+        assert!(node.node.store().log_bytes() < 1_700_000, "little more than one and a half times the state");
+    }
+}
+
+#[test]
 fn compaction_keeps_a_limited_number_of_short_entries() {
     let mut node = Alone::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
     for number in 0..LOG_ENTRIES_DEFAULT + 1000 {

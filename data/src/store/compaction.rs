@@ -16,7 +16,7 @@ use crate::batch::{self, BatchFields};
 use crate::error::{OpenError, StoreError};
 use crate::free_segments::Recycling;
 use crate::garbage::Garbage;
-use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS};
+use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::snapshots;
@@ -168,7 +168,7 @@ impl Store {
     pub fn needs_trim(&self) -> bool {
         // Not while a save is pending, since it may be the first batch of its segment. But a save that waits for disk space is not written yet, and
         // this may make room.
-        let unneeded = self.garbage.is_some() || self.oldest < self.oldest_needed() || self.snapshots.removable().is_some();
+        let unneeded = self.garbage.is_some() || !self.snapshots.garbage.is_empty() || self.oldest < self.oldest_needed() || self.snapshots.removable().is_some();
         !self.poisoned && self.pending.is_none() && (unneeded || self.free.count() > self.free_count_max())
     }
 
@@ -184,10 +184,11 @@ impl Store {
             return Ok(());
         }
         self.poison_on_error(|store| {
-            if let Some(garbage) = store.garbage.take() {
+            if let Some(garbage) = store.garbage.take().or_else(|| store.snapshots.garbage.pop()) {
+let slice_len = TRIM_SLICE_LEN.max(TRIM_PACE * store.last_batch_len);
                 let path = garbage.path().to_owned();
                 store.garbage =
-                    garbage.shorten(&mut *store.disk).map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
+                    garbage.shorten(&mut *store.disk, slice_len).map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
                 return Ok(());
             }
             let path = match store.snapshots.removable() {

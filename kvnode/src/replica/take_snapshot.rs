@@ -1,35 +1,32 @@
 //! Takes snapshots of this node's own state in slices, and compacts the log afterwards.
 //!
-//! This never blocks the node: each tick writes one slice. If the log reaches twice its limit before the snapshot is done, each save also writes a
-//! slice; at four times the limit the leader refuses writes.
+//! Each tick writes one slice. If the log grows faster than that, each save is followed by slices in proportion to its length. So a snapshot always
+//! finishes, and heavy writers are slowed down instead of refused.
 
 use data::StoreError;
 use raft::Index;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
-use crate::limits::{LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PAUSE_US};
+use crate::limits::{LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE, SNAPSHOT_PAUSE_US};
 use crate::replica::Replica;
 use crate::state::State;
 use crate::state::image::{ImageEncoder, SliceStatus};
 
 impl Replica {
-    /// Whether the log is too long to accept writes.
+    /// Whether the log is too long to accept writes: most of it is not committed, so no snapshot can shorten it yet.
     pub(crate) fn log_is_full(&self) -> bool {
-        let limit = self.config.log_limit(self.store.snapshot());
-        self.store.log_bytes().saturating_add(self.raft.log().unsaved_bytes() as u64) > limit.saturating_mul(4)
+        self.raft.uncommitted_bytes() as u64 > self.config.log_limit(self.store.snapshot()).saturating_mul(4)
     }
 
-    /// A save has finished. While the log is far above its limit, each save also writes a slice.
-    pub(crate) fn slice_for_save(&mut self, state: &State) {
-        self.own_snapshot.slice_due |= self.log_is_longer_than(2, state);
+    /// A save has finished: the snapshot must keep up with it.
+    pub(crate) fn pace_snapshot(&mut self) {
+        self.own_snapshot.due_bytes += SNAPSHOT_PACE * self.store.last_batch_len();
     }
 
-    /// Whether the log is longer than `times` its limit.
-    fn log_is_longer_than(&self, times: u64, state: &State) -> bool {
+    fn is_log_above_limit(&self, state: &State) -> bool {
         let entries_max = self.config.max_log_entries.or_else(|| self.default_entries_max(state));
-        self.store.log_bytes() > self.config.log_limit(self.store.snapshot()).saturating_mul(times)
-            || entries_max.is_some_and(|max| self.store.log_entries() >= max.saturating_mul(times))
+        self.store.log_bytes() > self.config.log_limit(self.store.snapshot()) || entries_max.is_some_and(|max| self.store.log_entries() >= max)
     }
 
     /// The default limit of entries. `None`: the operator has set a limit of entries or bytes.
@@ -44,13 +41,13 @@ impl Replica {
         // Wait until enough entries are applied: a snapshot before that would free little of the log.
         let gained = applied.0.saturating_sub(newest.index.0);
         let is_worth_it = gained > 0 && 2 * gained >= self.store.log_entries();
-        is_worth_it && self.log_is_longer_than(1, state) || newest.index <= applied && self.sender.suspects(newest)
+        is_worth_it && self.is_log_above_limit(state) || newest.index <= applied && self.sender.suspects(newest)
     }
 
     /// Whether `take_slice` has something to do.
     pub(crate) fn has_slice_to_take(&self, state: &State) -> bool {
         match self.own_snapshot.taking {
-            Some(_) => self.own_snapshot.slice_due,
+            Some(_) => self.own_snapshot.slice_due || self.own_snapshot.done_bytes < self.own_snapshot.due_bytes,
             None => self.own_snapshot.pause_until_us <= self.clock.now_us && self.is_snapshot_due(state),
         }
     }
@@ -67,12 +64,13 @@ impl Replica {
             None => {
                 self.store.begin_snapshot(state.position)?;
                 self.own_snapshot.is_written = false;
+                (self.own_snapshot.done_bytes, self.own_snapshot.due_bytes) = (0, 0);
                 ImageEncoder::begin(state)
             }
         };
         let is_small = state.keyspace.data_bytes() < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
         let sliced = if self.own_snapshot.is_written { SliceStatus::End } else { self.write_slice(state, &mut taking, is_small)? };
-        // Finish in the next tick: by then the disk has most of the data, and the sync is short.
+        // Finish instead of the next slice: by then the disk has most of the data, and the sync is short.
         let is_due = sliced == SliceStatus::End && (is_small || self.own_snapshot.is_written);
         self.own_snapshot.is_written = sliced == SliceStatus::End;
         if is_due && self.store.finish_snapshot()?.is_some() {
@@ -82,11 +80,8 @@ impl Replica {
             return self.compact(state).map(|()| true);
         }
         self.own_snapshot.taking = Some(taking);
-        if sliced == SliceStatus::CutOff || !self.store.snapshot_in_progress() {
-            match sliced {
-                SliceStatus::CutOff => self.events.push(Event::SnapshotCutOff),
-                _ => self.snapshot_had_no_room(),
-            }
+        if !self.store.snapshot_in_progress() {
+            self.snapshot_had_no_room();
             self.own_snapshot.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
             self.abort_snapshot(state)?;
         }
@@ -103,18 +98,14 @@ impl Replica {
     }
 
     fn write_slice(&mut self, state: &mut State, taking: &mut ImageEncoder, is_small: bool) -> Result<SliceStatus, StoreError> {
-        // A snapshot that is late must grow as fast as the log, or the leader will soon refuse writes.
-        let late_len = if self.log_is_longer_than(2, state) { self.store.last_batch_len() } else { 0 };
-        let slice_len = usize::try_from(late_len)
-            .unwrap_or(usize::MAX)
-            .clamp(self.config.bounds.slice_bytes, LONG_SLICE_SLICES * self.config.bounds.slice_bytes);
-        let content = &mut self.own_snapshot.content;
-        content.clear();
-        let bytes_max = if is_small { LONG_SLICE_SLICES * self.config.bounds.slice_bytes } else { slice_len };
-        let sliced = taking.slice(state, bytes_max, content);
-        if sliced != SliceStatus::CutOff {
-            self.store.write_snapshot(content)?;
-        }
+        let (own, ordinary) = (&mut self.own_snapshot, self.config.bounds.slice_bytes);
+        // Short entries can replace long values. Then the view grows faster than the log.
+        let behind = taking.kept_bytes(state).saturating_sub(usize::try_from(own.done_bytes).unwrap_or(usize::MAX));
+        let bytes_max = if is_small { usize::MAX } else { behind }.clamp(ordinary, LONG_SLICE_SLICES * ordinary);
+        own.content.clear();
+        let sliced = taking.slice(state, bytes_max, &mut own.content);
+        own.done_bytes += own.content.len().max(ordinary) as u64;
+        self.store.write_snapshot(&own.content)?;
         Ok(sliced)
     }
 
@@ -140,14 +131,16 @@ impl Replica {
         Ok(())
     }
 
-    /// Deletes the log up to the snapshot, except for a tail for followers that are a little behind: half the limit of bytes, and at most half the default
-    /// limit of entries. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes.
+    /// Deletes the log up to the snapshot, except for a tail for followers that are a little behind: half the limit of bytes, and by default no more than
+    /// for a state of medium size. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
         let limit = self.config.log_limit(self.store.snapshot());
         let mut to = self.store.tail_start(limit / 2);
-        if let Some(entries_max) = self.default_entries_max(state) {
+        if self.default_entries_max(state).is_some() {
+            let bounds = &self.config.bounds;
+            to = to.max(self.store.tail_start(2 * bounds.log_bytes_default));
             // Each entry needs 24 bytes of memory, and time at a start.
-            to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(entries_max / 2)));
+            to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2)));
         }
         if let Some(pinned) = self.sender.pinned()
             && pinned.index < to

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use raft::CoverageMarks;
 use wire::{Item, Page, Reply};
 
-use crate::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX, SCANS_MAX};
+use crate::limits::{Bounds, CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX, SCANS_MAX};
 use crate::replica::clock::ClusterClock;
 use crate::requests::reads::Range;
 use crate::requests::request_id::ClientId;
@@ -108,8 +108,13 @@ impl Scans {
         self.close_all(keyspace, |scan| scan.client == client);
     }
 
-    /// Closes scans whose client has requested nothing for too long.
-    pub(crate) fn close_idle(&mut self, keyspace: &mut Keyspace, now_us: u64) {
+    /// Closes scans whose client has requested nothing for too long. One that keeps many old values loses its view sooner.
+    pub(crate) fn close_idle(&mut self, keyspace: &mut Keyspace, bounds: &Bounds, now_us: u64) {
+        for (id, scan) in &self.open {
+            if now_us.saturating_sub(scan.last_used_us) > bounds.scan_stall_us && keyspace.views().kept_bytes(*id) > bounds.view_bytes_max {
+                keyspace.close_view(*id);
+            }
+        }
         self.close_all(keyspace, |scan| now_us.saturating_sub(scan.last_used_us) > SCAN_IDLE_US_MAX);
     }
 
@@ -197,10 +202,22 @@ mod tests {
         scans.client_gone(&mut keyspace, ME);
         assert_eq!(scans.next(&mut keyspace, ME, got.scan, &CLOCK), Reply::ScanLost);
         scans.open(&mut keyspace, Index(1000), ME, &all(None), None, &CLOCK);
-        scans.close_idle(&mut keyspace, SCAN_IDLE_US_MAX);
+        scans.close_idle(&mut keyspace, &Bounds::default(), SCAN_IDLE_US_MAX);
         assert_eq!(keyspace.views().count(), 1);
-        scans.close_idle(&mut keyspace, SCAN_IDLE_US_MAX + 1);
+        scans.close_idle(&mut keyspace, &Bounds::default(), SCAN_IDLE_US_MAX + 1);
         assert_eq!(keyspace.views().count(), 0);
+    }
+
+    #[test]
+    fn a_scan_that_keeps_many_old_values_is_lost_only_if_it_stalls() {
+        let (mut keyspace, mut scans) = (keyspace(10, &[7; 1000]), Scans::new(1));
+        let bounds = Bounds { view_bytes_max: 1000, ..Bounds::default() };
+        let scan = page(scans.open(&mut keyspace, Index(10), ME, &all(None), None, &CLOCK)).scan;
+        keyspace.delete_some(Index(11), b"k", 10);
+        for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)] {
+            scans.close_idle(&mut keyspace, &bounds, idle_us);
+            assert_eq!(scans.next(&mut keyspace, ME, scan, &CLOCK) == Reply::ScanLost, is_lost);
+        }
     }
 
     #[test]

@@ -39,9 +39,6 @@ impl Server {
                 Event::DiskHasRoom => tracing::info!("the disk has free space again"),
                 Event::NoRoomForSnapshot => tracing::warn!("disk full, cannot write a snapshot: the log cannot be compacted"),
                 Event::RoomForSnapshot => tracing::info!("a snapshot was written: the disk has free space again"),
-                Event::SnapshotCutOff => {
-                    tracing::warn!("snapshot aborted because too much was written meanwhile, retrying")
-                }
                 Event::Role { role, term, leader, reason } => {
                     self.log.set_fields(&self.name, role, *term);
                     let led = std::mem::replace(&mut self.leads, *role == RoleName::Leader);

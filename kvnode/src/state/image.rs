@@ -14,6 +14,8 @@ use super::users::Users;
 use super::views::ViewId;
 use crate::error::{ImageError, TooOld};
 
+const NEVER_DROPPED: &str = "the view of a snapshot is never dropped";
+
 /// The state at one log position, being encoded.
 pub(crate) struct ImageEncoder {
     /// Until it is written.
@@ -30,8 +32,6 @@ pub(crate) struct ImageEncoder {
 pub(crate) enum SliceStatus {
     More,
     End,
-    /// A view was dropped, because too much has changed. Start again.
-    CutOff,
 }
 
 impl ImageEncoder {
@@ -97,11 +97,12 @@ impl ImageEncoder {
             KeyImage { key, value: slot.value, version: slot.version, modified: slot.modified }.encode(slot.lease, out);
             out.len() < end
         });
-        match slice {
-            Some(slice) if slice.is_last => SliceStatus::End,
-            Some(_) => SliceStatus::More,
-            None => SliceStatus::CutOff,
-        }
+        if slice.expect(NEVER_DROPPED).is_last { SliceStatus::End } else { SliceStatus::More }
+    }
+
+    /// Memory of the old values that are kept for this image.
+    pub(crate) fn kept_bytes(&self, state: &State) -> usize {
+        state.keyspace.views().kept_bytes(self.keys)
     }
 
     /// Frees the views.
@@ -121,14 +122,8 @@ impl ImageEncoder {
 
 /// Ends a part if all of it was read: then the next one follows. Otherwise returns how the slice ends.
 fn end_part(part: &mut Option<ViewId>, is_read: Option<bool>) -> Option<SliceStatus> {
-    match is_read {
-        Some(true) => {
-            *part = None;
-            None
-        }
-        Some(false) => Some(SliceStatus::More),
-        None => Some(SliceStatus::CutOff),
-    }
+    part.take_if(|_| is_read.expect(NEVER_DROPPED));
+    part.map(|_| SliceStatus::More)
 }
 
 /// Builds a state from the content of a snapshot.
@@ -298,7 +293,6 @@ mod tests {
                 match taking.slice(self, bytes_max, &mut content) {
                     SliceStatus::More => between(self),
                     SliceStatus::End => return content,
-                    SliceStatus::CutOff => panic!("little has changed"),
                 }
             }
         }

@@ -108,7 +108,7 @@ impl Keyspace {
 
     /// Opens a view of a range of keys as they are now, at `position`.
     pub(crate) fn open_view(&mut self, position: Index, from: &[u8], to: Option<&[u8]>) -> ViewId {
-        self.views.open(position, from.into(), to.map(Into::into))
+        self.views.open(position, from.into(), to.map(Into::into), usize::try_from(self.data_bytes).expect("they are in memory"))
     }
 
     /// Opens a view of all keys, for a snapshot.
@@ -122,7 +122,12 @@ impl Keyspace {
     }
 
     pub(crate) fn close_view(&mut self, id: ViewId) {
-        self.views.close(id);
+        self.views.retire(id);
+    }
+
+    /// Frees up to `count` old values of closed views.
+    pub(crate) fn free_old_values(&mut self, count: usize) {
+        self.views.free_some(count);
     }
 
     /// The claims of locks from this name on, by name, those of a lock in order.
@@ -152,7 +157,6 @@ impl Keyspace {
             .or_else(|| first(&|from| self.locks.next_lock(lease, from).map(<[u8]>::to_vec)))
     }
 
-    #[cfg(test)]
     pub(crate) fn views(&self) -> &Views<Key, Slot<Vec<u8>>> {
         &self.views
     }

@@ -1,15 +1,18 @@
 //! Frozen views: a map as it was at one log position, read in slices while writes continue.
 //!
 //! A view is a cursor over the *live* map. Before a write changes a key ahead of the cursor, the old value is saved; keys behind the cursor have been
-//! read already. So a view costs no memory until keys ahead of it change, and then as much as their old values. Views share these. Their memory is
-//! limited for all views of a map together: above the limit the view that keeps most is dropped, and its reader gets an error.
+//! read already. So a view costs no memory until keys ahead of it change, and then as much as their old values. Views share these.
+//!
+//! A view never keeps more than the map held when it was opened. The view of a snapshot is never dropped. All others together may keep as much as the
+//! largest of them can need, and a fixed amount more. So a single reader always finishes. Above that limit the view that keeps most is dropped, and its
+//! reader gets an error.
 //!
 //! Each value has the position of its last write. A value written after the view was opened, with no old value saved, is a new key, which the view
 //! skips. So even a million new keys cost no memory.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_set};
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -66,7 +69,10 @@ pub(crate) struct Views<K, V> {
     last_id: u64,
     /// Memory of all old values. Shared ones count once.
     saved_bytes: usize,
+    /// The fixed part of their limit.
     saved_bytes_max: usize,
+    /// Old values of closed views, which are freed a few at a time.
+    retired: Vec<btree_set::IntoIter<SavedValue<K, V>>>,
 }
 
 /// An old value, shared by all views that need it. Ordered by key.
@@ -79,8 +85,8 @@ struct OldValue<K, V> {
 
 struct View<K, V> {
     position: Index,
-    /// Views of snapshots are dropped only when no others are left.
-    is_snapshot: bool,
+    /// The memory of the map when the view was opened. `None` for a snapshot.
+    map_bytes: Option<usize>,
     /// Keys before it have been read.
     from: Bound<K>,
     /// The end of the range, excluded.
@@ -101,7 +107,7 @@ pub(crate) struct Slice {
 
 impl<K, V> Default for Views<K, V> {
     fn default() -> Views<K, V> {
-        Views { open: BTreeMap::new(), last_id: 0, saved_bytes: 0, saved_bytes_max: VIEW_BYTES_MAX }
+        Views { open: BTreeMap::new(), last_id: 0, saved_bytes: 0, saved_bytes_max: VIEW_BYTES_MAX, retired: Vec::new() }
     }
 }
 
@@ -112,13 +118,13 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
     }
 
     /// Opens a view of the keys from `from` (included) to `to` (excluded) as they are now, with everything up to `position` applied.
-    pub(crate) fn open(&mut self, position: Index, from: K, to: Option<K>) -> ViewId {
-        self.insert(View { position, is_snapshot: false, from: Bound::Included(from), to, saved: BTreeSet::new(), saved_bytes: 0 })
+    pub(crate) fn open(&mut self, position: Index, from: K, to: Option<K>, map_bytes: usize) -> ViewId {
+        self.insert(View { position, map_bytes: Some(map_bytes), from: Bound::Included(from), to, saved: BTreeSet::new(), saved_bytes: 0 })
     }
 
     /// Opens a view of all keys, for a snapshot.
     pub(crate) fn open_whole(&mut self, position: Index) -> ViewId {
-        self.insert(View { position, is_snapshot: true, from: Bound::Unbounded, to: None, saved: BTreeSet::new(), saved_bytes: 0 })
+        self.insert(View { position, map_bytes: None, from: Bound::Unbounded, to: None, saved: BTreeSet::new(), saved_bytes: 0 })
     }
 
     fn insert(&mut self, view: View<K, V>) -> ViewId {
@@ -144,6 +150,27 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         }
     }
 
+    /// Like `close`, but leaves the old values to `free_some`: freeing millions at once would stall the node.
+    pub(crate) fn retire(&mut self, id: ViewId) {
+        self.retired.extend(self.open.remove(&id).filter(|view| !view.saved.is_empty()).map(|view| view.saved.into_iter()));
+    }
+
+    /// Frees up to `count` old values of retired views.
+    pub(crate) fn free_some(&mut self, count: usize) {
+        for _ in 0..count {
+            match self.retired.last_mut().map(Iterator::next) {
+                Some(Some(saved)) => self.release(saved),
+                Some(None) => drop(self.retired.pop()),
+                None => return,
+            }
+        }
+    }
+
+    /// Memory of the old values that a view keeps.
+    pub(crate) fn kept_bytes(&self, id: ViewId) -> usize {
+        self.open.get(&id).map_or(0, |view| view.saved_bytes)
+    }
+
     /// Call it before `key` changes from `value` or is removed.
     pub(crate) fn before_write(&mut self, key: &K, value: &V) {
         self.before_write_with(key, value.written_at(), || value.clone());
@@ -161,35 +188,27 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
             return;
         }
         let saved = SavedValue(Rc::new(OldValue { key: K::from(key.to_owned()), value: copy() }));
-        let (content, mut is_counted) = (saved.content(), false);
-        let mut last = None;
-        while let Some(id) = self.open.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).next().map(|(id, _)| *id) {
-            last = Some(id);
-            if !self.open.get(&id).is_some_and(is_needed) {
-                continue;
-            }
-            // Make room before saving anything. This may drop the same view.
-            self.make_room(SAVED_OVERHEAD + if is_counted { 0 } else { content });
-            let Some(view) = self.open.get_mut(&id) else { continue };
-            if !std::mem::replace(&mut is_counted, true) {
-                self.saved_bytes += content;
-            }
+        self.saved_bytes += saved.content();
+        for view in self.open.values_mut().filter(|view| is_needed(view)) {
             view.saved.insert(SavedValue(Rc::clone(&saved.0)));
-            view.saved_bytes += SAVED_OVERHEAD + content;
+            view.saved_bytes += SAVED_OVERHEAD + saved.content();
             self.saved_bytes += SAVED_OVERHEAD;
         }
-        // All views that shared it may have been dropped since.
-        if is_counted && Rc::strong_count(&saved.0) == 1 {
-            self.saved_bytes -= content;
-        }
+        drop(saved);
+        self.keep_limit();
     }
 
-    /// Drops the view that keeps most, until `bytes` more may be kept or no view is left.
-    fn make_room(&mut self, bytes: usize) {
-        while self.saved_bytes + bytes > self.saved_bytes_max {
-            let greediest = self.open.iter().max_by_key(|(_, view)| (!view.is_snapshot, view.saved_bytes)).map(|(id, _)| *id);
-            let Some(greediest) = greediest else { return };
-            self.close(greediest);
+    /// Frees old values of retired views while there are too many. If none are left, retires the scan that keeps most.
+    fn keep_limit(&mut self) {
+        let of_snapshots: usize = self.open.values().filter(|view| view.map_bytes.is_none()).map(|view| view.saved_bytes).sum();
+        let Some(of_one_scan) = self.open.values().filter_map(|view| view.map_bytes).max() else { return };
+        while self.saved_bytes > self.saved_bytes_max + of_snapshots + of_one_scan {
+            if self.retired.is_empty() {
+                let scans = self.open.iter().filter(|(_, view)| view.map_bytes.is_some());
+                let (greediest, _) = scans.max_by_key(|(_, view)| view.saved_bytes).expect("only scans can exceed the limit");
+                self.retire(*greediest);
+            }
+            self.free_some(1);
         }
     }
 
@@ -299,6 +318,7 @@ impl<K, V> View<K, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Bounds;
     use crate::state::keyspace::Keyspace;
     use proptest::prelude::*;
     use wire::command::Op;
@@ -370,22 +390,42 @@ mod tests {
         }
     }
 
+    /// Overwrites 100 keys of 1,000 bytes.
+    fn write_all(keyspace: &mut Keyspace, index: u8) {
+        (0..100).for_each(|key| put(keyspace, index.into(), &[key], &[index; 1000]));
+    }
+
+    /// Keys that take a hundred times the fixed limit of views.
+    fn large() -> Keyspace {
+        let mut keyspace = Keyspace::default().bounded(Index(0), Bounds { view_bytes_max: 1000, ..Bounds::default() });
+        write_all(&mut keyspace, 1);
+        keyspace
+    }
+
     #[test]
-    fn the_largest_view_is_closed_when_all_views_hold_too_much() {
-        let mut keyspace = Keyspace::default();
-        let big = vec![b'v'; 1 << 20];
-        let key = |n: usize| format!("k{n:04}").into_bytes();
-        let count = VIEW_BYTES_MAX / big.len() + 2;
-        for n in 0..count {
-            put(&mut keyspace, 1, &key(n), &big);
+    fn a_snapshot_and_a_scan_finish_although_all_keys_are_overwritten() {
+        let mut keyspace = large();
+        let snapshot = keyspace.open_whole(Index(1));
+        write_all(&mut keyspace, 2);
+        let scan = keyspace.open_view(Index(2), b"", None);
+        write_all(&mut keyspace, 3);
+        for (view, index) in [(snapshot, 1), (scan, 2)] {
+            assert!(read(&mut keyspace, view, 999) == Some(((0..100).map(|key| (vec![key], vec![index; 1000])).collect(), true)));
         }
-        let modest = keyspace.open_view(Index(1), &key(count - 1), None);
-        let greedy = keyspace.open_view(Index(1), b"", None);
-        for n in 0..count {
-            put(&mut keyspace, 2, &key(n), b"new");
+    }
+
+    #[test]
+    fn the_largest_scan_is_closed_when_all_scans_hold_more_than_the_keys() {
+        let mut keyspace = large();
+        let (modest, greedy) = (keyspace.open_view(Index(1), &[99], None), keyspace.open_view(Index(1), b"", None));
+        for index in 2..9 {
+            write_all(&mut keyspace, index);
+            keyspace.open_view(Index(index.into()), b"", None);
+            assert!(keyspace.views().saved_bytes as u64 <= 1000 + keyspace.data_bytes());
         }
         assert_eq!(read(&mut keyspace, greedy, 1), None);
-        assert_eq!(read(&mut keyspace, modest, 1).unwrap().0[0].1, big);
+        assert_eq!(read(&mut keyspace, modest, 1).unwrap().0[0].1, [1; 1000]);
+        keyspace.free_old_values(usize::MAX);
         assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
     }
 
@@ -412,23 +452,16 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_views_never_exceeds_its_limit() {
-        let mut keyspace = Keyspace::default();
-        let big = vec![b'v'; 1 << 20];
-        let key = |n: usize| format!("k{n:04}").into_bytes();
-        let count = VIEW_BYTES_MAX / big.len();
-        for n in 0..count {
-            put(&mut keyspace, 1, &key(n), &big);
+    fn the_old_values_of_a_closed_view_are_freed_in_steps() {
+        let mut keyspace = large();
+        let view = keyspace.open_view(Index(1), b"", None);
+        write_all(&mut keyspace, 2);
+        let all = keyspace.views().saved_bytes;
+        keyspace.close_view(view);
+        for left in [all / 2, 0] {
+            keyspace.free_old_values(50);
+            assert_eq!(keyspace.views().saved_bytes, left);
         }
-        let views: Vec<ViewId> = (0..8).map(|_| keyspace.open_view(Index(1), b"", None)).collect();
-        for n in 0..count {
-            put(&mut keyspace, 2, &key(n), b"new");
-            assert!(keyspace.views().saved_bytes <= VIEW_BYTES_MAX);
-            assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
-        }
-        // All kept the same amount, so the last write dropped every view.
-        assert!(views.into_iter().all(|view| read(&mut keyspace, view, 1).is_none()));
-        assert_eq!(keyspace.views().saved_bytes, 0);
     }
 
     proptest! {

@@ -100,7 +100,7 @@ fn a_transfer_is_completed_although_newer_snapshots_are_offered_all_the_time() {
 }
 
 #[test]
-fn a_leader_whose_log_is_four_times_too_long_refuses_writes_until_it_is_compacted() {
+fn a_leader_refuses_writes_while_four_times_the_limit_of_its_log_is_uncommitted() {
     let (mut cluster, _) = with_one_behind(8);
     let leader = cluster.one_leader();
     cluster.lose(|_, _, frame| is_append(frame));
