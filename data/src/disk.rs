@@ -69,6 +69,12 @@ pub trait File: Debug {
     }
 }
 
+/// For the error of a sync of the log. It must not pass for a full disk, after which a step is repeated: a second sync can report success for pages that
+/// the first one has lost.
+pub(crate) fn never_retried(error: io::Error) -> io::Error {
+    if crate::snapshots::is_no_space(&error) { io::Error::other(error) } else { error }
+}
+
 /// The parent directory of `path`.
 pub(crate) fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)

@@ -44,12 +44,19 @@ impl Garbage {
     pub(crate) fn shorten(mut self, disk: &mut dyn Disk, slice_len: u64) -> io::Result<Option<Garbage>> {
         if self.len <= slice_len {
             // This needs no sync: the next start deletes the file if the name comes back.
-if self.has_name {            disk.remove(&self.path)?;}
+            if self.has_name {
+                disk.remove(&self.path)?;
+            }
             return Ok(None);
         }
         self.len -= slice_len;
         self.file.set_len(self.len)?;
         Ok(Some(self))
+    }
+
+    /// The space that it takes although no directory lists it.
+    pub(crate) fn unlisted_len(&self) -> u64 {
+        if self.has_name { 0 } else { self.len }
     }
 
     pub(crate) fn path(&self) -> &str {

@@ -100,6 +100,11 @@ impl RealDisk {
         Ok(restricted)
     }
 
+    /// The size of its file system. `None`: unknown.
+    pub fn total_bytes(&self) -> Option<u64> {
+        statvfs(&self.dir).ok().map(|found| found.blocks() * found.fragment_size()).filter(|total| *total > 0)
+    }
+
     fn at(dir: &Path, writable: bool) -> io::Result<RealDisk> {
         if !fs::metadata(dir)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
@@ -155,7 +160,7 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        let found = statvfs(&self.dir).ok()?;
+        let found = statvfs(&self.dir).ok().filter(|found| found.blocks() > 0)?; // one without a size reports zeros
         Some(found.blocks_available() * found.fragment_size())
     }
 

@@ -146,7 +146,7 @@ impl Snapshots {
             incoming: None,
             reader: None,
             no_space: false,
-garbage: Vec::new(),
+            garbage: Vec::new(),
         })
     }
 
@@ -429,6 +429,21 @@ mod tests {
 
     use super::*;
     use crate::fake::FakeDisk;
+
+    #[test]
+    fn a_large_aborted_snapshot_is_freed_in_slices() {
+        let (mut disk, cluster_id) = (FakeDisk::new(), ClusterId(5));
+        let found = survey(&mut disk, cluster_id).unwrap();
+        let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).unwrap();
+        snapshots.begin_incoming(&mut disk, EntryId::default()).unwrap();
+        snapshots.write_incoming(&mut disk, &vec![1; 3 << 20], false).unwrap();
+        snapshots.begin_incoming(&mut disk, EntryId::default()).unwrap();
+        let mut garbage = snapshots.garbage.pop();
+        for _ in 0..3 {
+            garbage = garbage.expect("a part is left").shorten(&mut disk, 1 << 20).unwrap();
+        }
+        assert!(garbage.is_none() && disk.content(INCOMING).is_some(), "the next file of this name stays");
+    }
 
     #[test]
     fn a_received_snapshot_must_leave_room_for_later_terms_and_indexes() {

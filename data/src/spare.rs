@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use raft::ClusterId;
 
-use crate::disk::{Disk, File, create_anew, write_zeros};
+use crate::disk::{Disk, File, create_anew, never_retried, write_zeros};
 use crate::free_segments::FreeSegments;
 use crate::garbage::TEMPORARY;
 use crate::limits::{LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
@@ -64,7 +64,7 @@ impl Spare {
             return Ok(());
         }
         *self = Spare::found(Segment { name, size, salt, file: disk.open(&name.path())? });
-        disk.sync_dir(LOG_DIR)
+        disk.sync_dir(LOG_DIR).map_err(never_retried)
     }
 
     fn is_recycled_too_short(&self) -> bool {
@@ -78,7 +78,7 @@ impl Spare {
         create_anew(disk, &empty)?;
         disk.rename(&empty, &name.path())?;
         *self = Spare::unfinished(name, size, disk.open(&name.path())?);
-        disk.sync_dir(LOG_DIR)
+        disk.sync_dir(LOG_DIR).map_err(never_retried)
     }
 
     /// Fills the next slice without waiting for the disk; once all are filled, syncs them; then finishes the segment.
@@ -106,7 +106,7 @@ impl Spare {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.segment.file.sync()?;
+        self.segment.file.sync().map_err(never_retried)?;
         self.unsynced = false;
         Ok(())
     }
@@ -119,7 +119,7 @@ impl Spare {
             // The header will be written again, and a crash may tear it. The next file would then prove it to be damaged.
             if self.following.take().is_some() {
                 disk.remove(&self.segment.name.next().path())?;
-                disk.sync_dir(LOG_DIR)?;
+                disk.sync_dir(LOG_DIR).map_err(never_retried)?;
             }
         }
         if self.is_recycled_too_short() {
@@ -156,7 +156,7 @@ impl Spare {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&path)?,
             other => other?,
         };
-        disk.sync_dir(LOG_DIR)?;
+        disk.sync_dir(LOG_DIR).map_err(never_retried)?;
         self.following = Some(following);
         Ok(())
     }
@@ -170,6 +170,15 @@ fn written_end(slice: Range<u64>, last_batch_len: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sync_that_finds_the_disk_full_is_not_retried() {
+        let mut disk = crate::FakeDisk::new();
+        let mut spare = Spare::unfinished(SegmentName(2), SEGMENT_LEN_MIN, disk.create("spare").unwrap());
+        spare.prepare_slice(&mut disk, ClusterId(1), 0).unwrap();
+        disk.full_after(0);
+        assert!(!crate::snapshots::is_no_space(&spare.prepare_slice(&mut disk, ClusterId(1), 0).unwrap_err()));
+    }
 
     #[test]
     fn after_a_long_batch_only_the_first_block_of_a_segment_is_written() {

@@ -90,6 +90,7 @@ pub struct Store {
     pending: Option<SaveToken>,
     waiting: Option<DeferredSave>,
     no_space: bool,
+    is_space_short: bool,
     poisoned: bool,
     coverage: CoverageMarks,
 }
@@ -148,6 +149,7 @@ impl Store {
             pending: None,
             waiting: None,
             no_space: false,
+            is_space_short: false,
             poisoned: false,
             coverage,
         };
@@ -344,11 +346,6 @@ impl Store {
     /// Whether a save waits for disk space.
     pub fn waits_for_room(&self) -> bool {
         self.waiting.is_some()
-    }
-
-    /// Bytes that the log can still take on a full disk.
-    pub fn room_left(&self) -> u64 {
-        self.current.size.saturating_sub(self.used)
     }
 
     /// Appends the encoded entries `first..=last` to `out`, from memory or disk.

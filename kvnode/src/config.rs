@@ -73,6 +73,7 @@ impl NodeConfig {
             term,
             last_entry,
             http_addr: self.http_addr.clone(),
+            max_data_bytes: self.max_data_bytes.unwrap_or(u64::MAX),
         }
     }
 }

@@ -21,6 +21,7 @@ impl Node {
         let Node { state, replica, requests, .. } = self;
         replica.raft.has_ready()
             || state.is_partial()
+            || replica.must_check_disk_space(state)
             || replica.store.has_room_again()
             || requests.has_work(replica.clock.now_us)
             || self.can_release_parked()
@@ -165,7 +166,7 @@ impl Node {
             self.counters.snapshots_received += 1;
             self.requests.state_replaced(self.state.last_applied().index);
         }
-        if self.replica.check_disk_space() {
+        if self.replica.check_disk_space(&self.state) {
             self.role_may_have_changed();
         }
         Ok(())

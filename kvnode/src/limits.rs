@@ -161,6 +161,8 @@ pub const LOG_ENTRIES_PER_KEYS: u64 = 2;
 
 /// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of the snapshot at most.
 pub const SNAPSHOT_PACE: u64 = 2;
+/// The same while disk space is short.
+pub const SNAPSHOT_PACE_SHORT: u64 = 8;
 
 /// Bytes in an ordinary slice of a snapshot. It takes a fraction of a millisecond to encode, and one or two to write.
 pub const SLICE_BYTES_MAX: usize = 256 << 10;
@@ -216,11 +218,17 @@ pub const DIGEST_EVERY: u64 = 1024;
 /// Indexes whose digests are kept: how far apart two replicas may be and still compare.
 pub const DIGESTS_KEPT_MAX: usize = 64;
 
-/// A leader with a full disk steps down, since others may have room. Not more often than this, since all disks may be full.
-pub(crate) const STEP_DOWN_EVERY_US: u64 = 60_000_000;
+/// A leader that cannot accept writes tries to hand over once in this many election timeouts. Deletes wait during an attempt.
+pub(crate) const HAND_OVER_EVERY_ELECTIONS: u64 = 4;
 
-/// It steps down only while its log has this much room: enough for some ten elections, each a few batches of a few hundred bytes.
-pub(crate) const ELECTION_ROOM_BYTES: u64 = 4 << 10;
+/// Segments of the log for which there must be room beside a snapshot: the current one, the next one, and one that the snapshot covers in part.
+pub(crate) const RESERVED_SEGMENTS: u64 = 3;
+
+/// Segments are chosen for a log of this part of the file system at most.
+pub(crate) const DISK_PARTS: u64 = 16;
+
+/// On a nearly full disk a node adds up the lengths of its files this often.
+pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 
 /// After this many ticks without a save the log is sealed. A seal takes a sync, for which the next save would have to wait.
 pub(crate) const SEAL_IDLE_TICKS: u32 = 2;

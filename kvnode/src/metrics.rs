@@ -143,7 +143,7 @@ impl Node {
             "Free space on the disk with the data, including unused files of the log",
             store.free_bytes().map(|bytes| (Vec::new(), bytes)).into_iter(),
         );
-        metrics.gauge("disk_full", "1 if the log has no room, so that this node takes no writes as leader", store.no_space().into());
+        metrics.gauge("disk_full", "1 if the disk has no room for more data", replica.is_disk_full().into());
         let snapshots = [("taken", counters.snapshots_taken), ("received", counters.snapshots_received)];
         let snapshots = snapshots.map(|(how, count)| (vec![("how", how.to_owned())], count));
         metrics.counters("snapshots", "Snapshots that this node has taken, or received from its leader", snapshots.into_iter());

@@ -10,6 +10,7 @@ mod level; // the level of the cluster
 mod own_snapshot; // the progress of a snapshot of this node's own state
 pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 mod send_snapshot; // sending a snapshot to a peer
+mod space; // how disk space is divided
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
 
 use data::{Recovered, Recycling, Store, StoreError};
@@ -34,6 +35,7 @@ use digests::Digests;
 use incoming_snapshot::SnapshotReceiver;
 use own_snapshot::OwnSnapshot;
 use send_snapshot::SnapshotSender;
+use space::Space;
 
 /// Below this level a node may be downgraded to a version that cannot read recycled segments.
 const RECYCLING_LEVEL: u16 = 2;
@@ -48,8 +50,11 @@ pub(crate) struct Replica {
     own_snapshot: OwnSnapshot,
     pub(crate) sender: SnapshotSender,
     pub(crate) receiver: SnapshotReceiver,
-    /// When this node last stepped down because of a full disk.
-    stepped_down_us: Option<u64>,
+    /// `None`: the disk has plenty of room, or does not tell.
+    space: Option<Space>,
+    files_measured_us: u64,
+    /// A leader that cannot accept writes hands over from then on.
+    hand_over_at_us: u64,
     /// As in the last event.
     disk_full: bool,
     /// Ticks since the last save began or ended. `None` until the first tick after that.
@@ -108,7 +113,9 @@ impl Replica {
             own_snapshot: OwnSnapshot::default(),
             sender: SnapshotSender::new(election_us),
             receiver: SnapshotReceiver::new(election_us),
-            stepped_down_us: None,
+            space: None,
+            files_measured_us: 0,
+            hand_over_at_us: 0,
             disk_full: false,
             idle_ticks: Some(0),
             last_batch_count: 0,
@@ -168,7 +175,7 @@ impl Replica {
         // If all nodes fail, the time of leases goes on from the last entry.
         let is_old = leases.count() > 0 && now_ms.saturating_sub(self.clock.last_entry_ms) >= limits::LEASE_CLOCK_MS;
         // While writes are refused, renewals are, too.
-        let is_refused = self.store.no_space() || !self.raft.majority_has_room() || self.log_is_full();
+        let is_refused = !self.has_room_for_deletes() || self.log_is_full();
         if (is_due || is_old) && !is_refused && self.raft.is_leader() && self.raft.log().last_index() == state.last_applied().index {
             let mut payload = Vec::new();
             Command::Expire.encode(&mut payload);
@@ -286,6 +293,8 @@ impl Replica {
         if self.is_trim_due() {
             self.store.trim_slice()?;
         }
+        self.measure_space(state)?;
+        self.store.set_space_short(self.is_space_short(state));
         self.ticked = false;
         Ok(())
     }

@@ -126,14 +126,8 @@ impl Node {
         if is_unwanted {
             return Some(Reply::Busy { reason: BusyReason::Unwanted });
         }
-        if self.replica.store.no_space() || !self.replica.raft.majority_has_room() {
-            return Some(Reply::Busy { reason: BusyReason::NoSpace });
-        }
-        if self.is_full(&op, command.len()) {
-            return Some(Reply::Busy { reason: BusyReason::Full });
-        }
-        if self.replica.log_is_full() {
-            return Some(Reply::Busy { reason: BusyReason::Log });
+        if let Some(reason) = self.lacks_room(&op, command.len()) {
+            return Some(Reply::Busy { reason });
         }
         if let Some(claim) = self.cache_against(&op) {
             if self.requests.cached.is_full() {
@@ -490,13 +484,27 @@ impl Node {
         self.requests.scans.client_gone(&mut self.state.keyspace, client);
     }
 
-    /// Whether keys and values would exceed their limit once this command and all proposed ones are applied.
-    fn is_full(&self, op: &Op<'_>, command_len: usize) -> bool {
+    /// Why this leader has no room for a write. If it is about to hand over to a node that has room, the reason is one after which clients try again.
+    fn lacks_room(&mut self, op: &Op<'_>, command_len: usize) -> Option<BusyReason> {
+        let (data_bytes, adds_data) = (self.data_bytes_after(op, command_len), !only_deletes(op));
+        let replica = &mut self.replica;
+        let majority_has_room = replica.raft.majority_has_room();
+        let has_space = if adds_data { majority_has_room && !replica.is_disk_full() } else { replica.has_room_for_deletes() };
+        if !has_space {
+            return Some(if majority_has_room { BusyReason::Uncommitted } else { BusyReason::NoSpace });
+        }
+        if adds_data && replica.config.max_data_bytes.is_some_and(|max| max < data_bytes) {
+            return Some(if replica.hand_over_for_memory(data_bytes) { BusyReason::Uncommitted } else { BusyReason::Full });
+        }
+        replica.log_is_full().then_some(BusyReason::Log)
+    }
+
+    /// Memory of keys and values once this command and all proposed ones are applied.
+    fn data_bytes_after(&self, op: &Op<'_>, command_len: usize) -> u64 {
         // The keys of a transaction take little space in the log.
         let keys = (self.requests.writes.transaction_keys() + op.key_count()) as u64;
         let proposed = (self.replica.raft.uncommitted_bytes() + command_len) as u64 + KEY_BYTES * keys;
-        let is_too_much = |max| max < self.state.keyspace.data_bytes() + proposed;
-        !only_deletes(op) && self.replica.config.max_data_bytes.is_some_and(is_too_much)
+        self.state.keyspace.data_bytes() + proposed
     }
 
     /// Whether the cluster is not formed yet, as far as this node knows. If another node leads, this one may just be behind, for example after a

@@ -174,7 +174,8 @@ pub(crate) fn start(
         Some(LogBytes::Never) => MaxLogBytes::Never,
         Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
     };
-    let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes { Some(bytes) } else { None };
+    let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes { bytes } else { data::limits::LOG_BYTES_DEFAULT };
+    let segments_for = Some(segments_for.min(disk.total_bytes().map_or(u64::MAX, |total| total / crate::limits::DISK_PARTS)));
     let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
     let opened = Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;

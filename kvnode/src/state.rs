@@ -224,6 +224,12 @@ impl State {
         }
     }
 
+    /// An upper bound for the length of a snapshot, apart from members and users. Leases and locks take less than in memory.
+    pub(crate) fn image_len_max(&self) -> u64 {
+        const KEY_RECORD_BYTES: u64 = 32;
+        self.keyspace.data_bytes() - (keyspace::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count() + self.sessions.image_len_max()
+    }
+
     pub fn last_applied(&self) -> EntryId {
         self.position.last
     }

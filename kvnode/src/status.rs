@@ -48,7 +48,7 @@ impl Node {
             version: config.version.clone(),
             formed: state.members.formed(),
             members: state.members.iter().map(members).collect(),
-            disk_full: store.no_space(),
+            disk_full: replica.is_disk_full(),
             max_data_bytes: config.max_data_bytes,
             level: state.level.clone(),
             level_max: config.level_max,

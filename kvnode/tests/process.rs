@@ -303,6 +303,7 @@ fn n2() -> PeerHello {
         term: Term(0),
         last_entry: EntryId { index: Index(0), term: Term(0) },
         http_addr: String::new(),
+        max_data_bytes: 0,
     }
 }
 

@@ -102,6 +102,13 @@ impl Raft {
         })
     }
 
+    /// Whether a majority has had all entries of this leader, or has got further with them, within the last election timeout.
+    pub fn majority_keeps_up(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let keeps_up = |peer: &Progress| leader.now - peer.last_progress < u64::from(self.config.election_ticks);
+        self.membership.is_quorum(|voter| voter == self.config.id || leader.progress.get(&voter).is_some_and(keeps_up))
+    }
+
     /// Time passes for a leader, including gaps: after a pause it must not believe that it still leads.
     pub(crate) fn tick_leader(&mut self, ticks: u32) {
         let Role::Leader(leader) = &mut self.role else { return };

@@ -130,6 +130,7 @@ pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8
         term: Term(1 << 10),                                                // nothing that the member has acknowledged is missing
         last_entry: EntryId { index: Index(1 << 10), term: Term(1 << 10) },
         http_addr: String::new(),
+        max_data_bytes: 0,
     };
     let mut hello = Vec::new();
     wire::encode_hello(&Hello::Peer { cluster_id: identity.cluster_id, purpose: Purpose::Control, peer }, &mut hello);

@@ -16,6 +16,7 @@ const MAGIC: &[u8; 6] = b"kvraft";
 encoded! {
     /// The first frame of the side that dialled, after the magic and `PROTOCOL_VERSION`.
     #[derive(Clone, PartialEq, Eq, Debug)]
+    #[expect(clippy::large_enum_variant, reason = "there is one per connection")]
     pub enum Hello {
         /// From a client.
         Client {
@@ -97,6 +98,8 @@ encoded! {
         pub last_entry: EntryId,
         /// Where it serves HTTP. Empty: nowhere, or its version is older than this field.
         pub http_addr: String as Later<Address>,
+        /// Its limit of memory for keys and values, in bytes. 0: its version is older than this field.
+        pub max_data_bytes: u64 as Later<u64>,
     }
 
     /// The answer to a new member's `Hello`: all that it needs to begin with an empty log.
@@ -302,6 +305,7 @@ mod tests {
             term: Term(5),
             last_entry: EntryId { index: Index(6), term: Term(5) },
             http_addr: "h:3".into(),
+            max_data_bytes: 7,
         }
     }
 
@@ -315,7 +319,7 @@ mod tests {
         0500 302e312e30 # version
         0100 0100 03000000 0400000000000000 # level, starts
         0500000000000000 0600000000000000 0500000000000000 # term, last entry
-        0300 683a33"; // http addr
+        0300 683a33 0700000000000000"; // http addr, max data bytes
 
     /// The body of the frame written by `encode`.
     fn body<T>(encode: impl FnOnce(&T, &mut Vec<u8>), message: &T) -> Vec<u8> {

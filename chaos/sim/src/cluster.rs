@@ -103,7 +103,7 @@ impl Cluster {
             network: NetworkPlan { in_order: false, ..NetworkPlan::good(node_count) },
             // In half of the seeds syncs take time, so that a power cut can happen during one; in the others they take none.
             disks: vec![if seed % 2 == 1 { DiskPlan::good(true) } else { DiskPlan::instant() }; node_count],
-            segments_for: limits.max_log_bytes.map_or(128 << 10, |bytes| bytes.max(16 << 10)),
+            segments_for: limits.max_log_bytes.map_or(128 << 10, |bytes| bytes.clamp(16 << 10, 4 << 20)),
             max_log_bytes: limits.max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries: limits.max_log_entries,
             ..Plan::calm(seed, node_count)

@@ -275,10 +275,10 @@ impl Plan {
     fn make_large(&mut self, rng: &mut Rng) {
         self.workload = Workload { cache_count: 0, ..self.workload.clone().large(rng) };
         self.scale_defaults(rng);
-        self.segments_for = 16 << 10;
-        self.disk_bytes.fill(rng.bool().then_some(256 << 10));
+        self.segments_for = 128 << 10;
+        self.disk_bytes.fill(rng.bool().then_some(448 << 10));
         match rng.u32(0..4) {
-            0 => self.disk_bytes[0] = Some(96 << 10),
+            0 => self.disk_bytes[0] = Some(288 << 10),
             1 => self.max_data_bytes[0] = Some(20 << 10),
             2 => {
                 let stop = |at_us| Planned { at_us, fault: Fault::Stop { target: Target::Leader, down_us: 300_000 } };

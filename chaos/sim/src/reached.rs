@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
-pub const RARE_PATHS: [&str; 47] = [
+pub const RARE_PATHS: [&str; 48] = [
     // Elections.
     "a leader steps down after a slow sync",
     "a leader that no majority answers steps down",
     "a leader that was removed steps down",
-    "a leader with a full disk steps down",
+    "a leader with a full disk hands over",
+    "a leader at its limit of memory hands over",
     "a node with a full disk campaigns later than others",
     "a quick election is cancelled by a leader",
     "a second candidate of a term is refused",

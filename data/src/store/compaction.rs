@@ -18,7 +18,7 @@ use crate::free_segments::Recycling;
 use crate::garbage::Garbage;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
 use crate::segment_name::{LOG_DIR, SegmentName};
-use crate::snapshot::{SnapshotInfo, SnapshotMeta, snapshot_path};
+use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::snapshots;
 use crate::store::{HARD_STATE_LEN, Store, io_error};
 
@@ -154,8 +154,39 @@ impl Store {
         self.recycling = Some(recycling);
     }
 
+    /// While space is short, unneeded files are deleted without delay, and none are kept for recycling.
+    pub fn set_space_short(&mut self, is_short: bool) {
+        self.is_space_short = is_short;
+    }
+
+    pub fn is_space_short(&self) -> bool {
+        self.is_space_short
+    }
+
+    /// The usual length of a segment.
+    pub fn segment_len(&self) -> u64 {
+        self.segment_len
+    }
+
+    /// Like `free_bytes`, without free segments.
+    pub fn disk_free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes()
+    }
+
+    /// The total length of all segments and snapshots, needed or not. It opens each of them.
+    pub fn files_len(&mut self) -> u64 {
+        let mut total: u64 = self.garbage.iter().chain(&self.snapshots.garbage).map(Garbage::unlisted_len).sum();
+        for dir in [LOG_DIR, SNAPSHOT_DIR] {
+            // Without a free descriptor the node must go on. It then takes its disk for fuller than it is.
+            for name in self.disk.list(dir).unwrap_or_default() {
+                total += self.disk.open(&format!("{dir}/{name}")).and_then(|file| file.size()).unwrap_or(0);
+            }
+        }
+        total
+    }
+
     fn is_disk_full(&self) -> bool {
-        self.no_space() || self.snapshot_no_space()
+        self.is_space_short || self.no_space() || self.snapshot_no_space()
     }
 
     /// How many unneeded segments are kept. On a full disk their space is worth more.
@@ -164,18 +195,27 @@ impl Store {
         recycling.map_or(0, |recycling| recycling.free_bytes_max / self.segment_len + 1)
     }
 
-    /// Whether there are unneeded files. Call `trim_slice` once per tick while there are.
+    /// Whether unneeded files can be freed now. Then call `trim_slice` once per tick.
     pub fn needs_trim(&self) -> bool {
         // Not while a save is pending, since it may be the first batch of its segment. But a save that waits for disk space is not written yet, and
         // this may make room.
-        let unneeded = self.garbage.is_some() || !self.snapshots.garbage.is_empty() || self.oldest < self.oldest_needed() || self.snapshots.removable().is_some();
-        !self.poisoned && self.pending.is_none() && (unneeded || self.free.count() > self.free_count_max())
+        !self.poisoned && self.pending.is_none() && self.has_unneeded_files()
+    }
+
+    pub fn has_unneeded_files(&self) -> bool {
+        let unneeded = self.garbage.is_some()
+            || !self.snapshots.garbage.is_empty()
+            || self.oldest < self.oldest_needed()
+            || self.snapshots.removable().is_some();
+        unneeded || self.free.count() > self.free_count_max()
     }
 
     /// Whether there are so many that one `trim_slice` per tick is not enough.
     pub fn trim_is_late(&self) -> bool {
         // A small log may get small snapshots faster than one per tick.
-        self.oldest.0 + TRIM_LATE_SEGMENTS < self.oldest_needed().0 || self.snapshots.older_count() > TRIM_LATE_SNAPSHOTS
+        self.is_space_short
+            || self.oldest.0 + TRIM_LATE_SEGMENTS < self.oldest_needed().0
+            || self.snapshots.older_count() > TRIM_LATE_SNAPSHOTS
     }
 
     /// Deletes an unneeded file, or a slice of a large one.
@@ -185,10 +225,13 @@ impl Store {
         }
         self.poison_on_error(|store| {
             if let Some(garbage) = store.garbage.take().or_else(|| store.snapshots.garbage.pop()) {
-let slice_len = TRIM_SLICE_LEN.max(TRIM_PACE * store.last_batch_len);
+                let slice_len = TRIM_SLICE_LEN.max(TRIM_PACE * store.last_batch_len);
                 let path = garbage.path().to_owned();
-                store.garbage =
-                    garbage.shorten(&mut *store.disk, slice_len).map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
+                store.garbage = garbage.shorten(&mut *store.disk, slice_len).map_err(|source| StoreError::Io {
+                    file: path,
+                    what: "removing",
+                    source,
+                })?;
                 return Ok(());
             }
             let path = match store.snapshots.removable() {
@@ -252,6 +295,13 @@ let slice_len = TRIM_SLICE_LEN.max(TRIM_PACE * store.last_batch_len);
             None => false,
         });
         Index(covered.0 - kept.count() as u64)
+    }
+
+    /// The lowest base at which the full segments of the log take at most `bytes_max`, and one segment more. Short batches take much more space than
+    /// their entries.
+    pub fn base_for_space(&self, bytes_max: u64) -> Index {
+        let first = self.current.name.0.saturating_sub(bytes_max / self.segment_len + 1);
+        Index(self.base.index.0 + self.places.partition_point(|place| place.segment().0 < first) as u64)
     }
 
     /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`: there is none.

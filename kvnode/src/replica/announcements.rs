@@ -379,6 +379,7 @@ mod tests {
             term: Term(1),
             last_entry: EntryId { index: Index(9), term: Term(1) },
             http_addr: String::new(),
+            max_data_bytes: 0,
         }
     }
 

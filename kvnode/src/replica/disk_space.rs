@@ -1,42 +1,124 @@
 //! Reactions to a full disk.
 //!
-//! The log notices it early: it cannot create its next segment while the current one still has room. From then on a leader refuses writes, and a
-//! follower tells its leader. A leader steps down if a majority of the others has room, and stands for election after them. If too many disks are
-//! full, it stays leader, refuses writes and answers reads.
+//! A node measures its disk, and calls it full while there is still room for deletes and for a snapshot: see `space`. If the measurement was too late or
+//! wrong, it notices that it cannot write a snapshot, or create the next segment. From then on a leader refuses writes, and a follower tells its
+//! leader. A leader hands over if a majority of the others has room. If too many disks are full, it stays leader and answers reads. It accepts deletes
+//! as long as its log has room.
 //!
 //! It is worse when a save waits for room: the node can neither vote nor acknowledge, and applies only what was saved before. If the others commit
 //! more than that, they have room, and the leader steps down at once. Otherwise their saves may be waiting too. Then no vote could be saved anywhere,
 //! and the cluster would have no leader at all.
 
+use data::StoreError;
+use raft::NodeId;
+
+use crate::config::MaxLogBytes;
 use crate::event::Event;
-use crate::limits::{ELECTION_ROOM_BYTES, STEP_DOWN_EVERY_US};
+use crate::limits::{FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, SMALL_STATE_SLICES};
 use crate::replica::Replica;
+use crate::replica::space::Space;
+use crate::state::State;
 
 impl Replica {
+    /// Measures the disk: once per tick, and in every turn while it is nearly full. If space is short, gives up the files that are only kept for speed.
+    pub(super) fn measure_space(&mut self, state: &State) -> Result<(), StoreError> {
+        if self.space.is_none() && !self.ticked || self.config.max_log_bytes == MaxLogBytes::Never {
+            return Ok(());
+        }
+        let (free, snapshot) = (self.store.disk_free_bytes().unwrap_or(u64::MAX), self.next_snapshot_len(state));
+        // Tiny segments are extended for the writes of one turn.
+        let segment = self.store.segment_len().max((SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64);
+        if !(Space { free, usable: free, segment }).is_full(snapshot) {
+            self.space = None;
+            return Ok(());
+        }
+        let usable = match self.space {
+            Some(space) if self.clock.now_us < self.files_measured_us + FILES_MEASURED_EVERY_US => space.usable,
+            _ => {
+                self.files_measured_us = self.clock.now_us;
+                free + self.store.files_len()
+            }
+        };
+        let written = if self.store.snapshot_in_progress() { self.own_snapshot.done_bytes } else { 0 };
+        self.space = Some(Space { free: free + written, usable, segment });
+        if self.is_space_short(state) { self.compact(state) } else { Ok(()) }
+    }
+
+    /// An upper bound for the length of a snapshot, once the proposed entries are applied.
+    pub(super) fn next_snapshot_len(&self, state: &State) -> u64 {
+        state.image_len_max() + self.raft.uncommitted_bytes() as u64
+    }
+
+    pub(super) fn is_space_short(&self, state: &State) -> bool {
+        self.space.is_some_and(|space| space.is_short(self.next_snapshot_len(state)))
+    }
+
+    /// Whether this node has no room for more data.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.disk_full || self.store.no_space()
+    }
+
+    /// Whether this leader accepts writes that add no data. They need room only in the logs. If followers with full disks save nothing any more, it
+    /// adds no further entries whose outcome would stay unknown.
+    pub(crate) fn has_room_for_deletes(&self) -> bool {
+        !self.store.no_space() && (self.raft.majority_has_room() || self.raft.majority_keeps_up())
+    }
+
+    fn finds_disk_full(&self, state: &State) -> bool {
+        let is_data_too_large = self.space.is_some_and(|space| space.is_full(self.next_snapshot_len(state)));
+        is_data_too_large || self.store.no_space() || self.lacks_room_for_snapshot(state)
+    }
+
+    /// Whether the disk has become full, or has room again.
+    pub(crate) fn must_check_disk_space(&self, state: &State) -> bool {
+        self.disk_full != self.finds_disk_full(state)
+    }
+
     /// Tells raft and the log whether the disk is full. Returns true if this node has stepped down.
-    pub(crate) fn check_disk_space(&mut self) -> bool {
-        let disk_full = self.store.no_space();
+    pub(crate) fn check_disk_space(&mut self, state: &State) -> bool {
+        let disk_full = self.finds_disk_full(state);
         self.raft.set_disk_full(disk_full);
         if std::mem::replace(&mut self.disk_full, disk_full) != disk_full {
             self.events.push(if disk_full { Event::DiskFull } else { Event::DiskHasRoom });
+            // The same entries may fill the other disks. The next heartbeats show that.
+            self.hand_over_at_us = self.hand_over_at_us.max(self.clock.now_us + self.config.election_us() / 2);
         }
-        if !disk_full || !self.raft.is_leader() || self.is_sole_voter() {
+        if !disk_full || !self.raft.is_leader() {
             return false;
         }
-        let steps_down = match self.store.waits_for_room() {
-            true => self.raft.log().stable_index() < self.raft.commit_index(),
-            false => self.raft.majority_has_room() && ELECTION_ROOM_BYTES <= self.store.room_left() && self.may_step_down(),
-        };
+        if !self.store.waits_for_room() {
+            if self.raft.majority_has_room() && self.try_hand_over(None) {
+                self.coverage.mark("a leader with a full disk hands over");
+            }
+            return false;
+        }
+        let steps_down = self.raft.log().stable_index() < self.raft.commit_index();
         if steps_down {
-            self.coverage.mark("a leader with a full disk steps down");
-            self.stepped_down_us = Some(self.clock.now_us);
             self.raft.step_down();
         }
         steps_down
     }
 
-    /// Limits how often a leader steps down: the others have said that they have room, but may not have noticed yet that they have none.
-    fn may_step_down(&self) -> bool {
-        self.stepped_down_us.is_none_or(|stepped_down_us| STEP_DOWN_EVERY_US <= self.clock.now_us.saturating_sub(stepped_down_us))
+    /// The data would take more memory than this leader may use. Returns whether a majority may use that much, and then hands over to one of them.
+    pub(crate) fn hand_over_for_memory(&mut self, data_bytes: u64) -> bool {
+        let limit = |peer: NodeId| self.announcements.heard.get(&peer).map_or(0, |hello| hello.max_data_bytes);
+        let is_fit = |peer: NodeId| data_bytes <= limit(peer) && self.raft.has_caught_up(peer);
+        if !self.raft.membership().is_quorum(is_fit) {
+            return false;
+        }
+        let fit: Vec<NodeId> = self.raft.membership().voters.iter().copied().filter(|peer| is_fit(*peer)).collect();
+        if fit.into_iter().any(|peer| self.try_hand_over(Some(peer))) {
+            self.coverage.mark("a leader at its limit of memory hands over");
+        }
+        true
+    }
+
+    /// Returns whether a transfer of leadership has begun.
+    fn try_hand_over(&mut self, to: Option<NodeId>) -> bool {
+        let has_begun = self.hand_over_at_us <= self.clock.now_us && self.raft.transfer_leadership(to).is_ok();
+        if has_begun {
+            self.hand_over_at_us = self.clock.now_us + HAND_OVER_EVERY_ELECTIONS * self.config.election_us();
+        }
+        has_begun
     }
 }

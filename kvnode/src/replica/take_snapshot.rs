@@ -8,7 +8,7 @@ use raft::Index;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
-use crate::limits::{LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE, SNAPSHOT_PAUSE_US};
+use crate::limits::{LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE, SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US};
 use crate::replica::Replica;
 use crate::state::State;
 use crate::state::image::{ImageEncoder, SliceStatus};
@@ -21,12 +21,16 @@ impl Replica {
 
     /// A save has finished: the snapshot must keep up with it.
     pub(crate) fn pace_snapshot(&mut self) {
-        self.own_snapshot.due_bytes += SNAPSHOT_PACE * self.store.last_batch_len();
+        let pace = if self.store.is_space_short() { SNAPSHOT_PACE_SHORT } else { SNAPSHOT_PACE };
+        self.own_snapshot.due_bytes += pace * self.store.last_batch_len();
     }
 
     fn is_log_above_limit(&self, state: &State) -> bool {
         let entries_max = self.config.max_log_entries.or_else(|| self.default_entries_max(state));
-        self.store.log_bytes() > self.config.log_limit(self.store.snapshot()) || entries_max.is_some_and(|max| self.store.log_entries() >= max)
+        let (limit, is_default) = (self.config.log_limit(self.store.snapshot()), self.config.max_log_bytes == MaxLogBytes::Default);
+        self.store.log_bytes() > limit
+            || is_default && self.store.base_for_space(limit) > self.raft.snapshot().index
+            || entries_max.is_some_and(|max| self.store.log_entries() >= max)
     }
 
     /// The default limit of entries. `None`: the operator has set a limit of entries or bytes.
@@ -41,13 +45,15 @@ impl Replica {
         // Wait until enough entries are applied: a snapshot before that would free little of the log.
         let gained = applied.0.saturating_sub(newest.index.0);
         let is_worth_it = gained > 0 && 2 * gained >= self.store.log_entries();
-        is_worth_it && self.is_log_above_limit(state) || newest.index <= applied && self.sender.suspects(newest)
+        let needs_space = self.space.is_some_and(|space| space.wants_snapshot(self.next_snapshot_len(state)));
+        is_worth_it && (needs_space || self.is_log_above_limit(state)) || newest.index <= applied && self.sender.suspects(newest)
     }
 
     /// Whether `take_slice` has something to do.
     pub(crate) fn has_slice_to_take(&self, state: &State) -> bool {
         match self.own_snapshot.taking {
             Some(_) => self.own_snapshot.slice_due || self.own_snapshot.done_bytes < self.own_snapshot.due_bytes,
+            None if self.is_space_short(state) && self.store.has_unneeded_files() => false, // they go first
             None => self.own_snapshot.pause_until_us <= self.clock.now_us && self.is_snapshot_due(state),
         }
     }
@@ -61,6 +67,12 @@ impl Replica {
         self.own_snapshot.slice_due = false;
         let mut taking = match self.own_snapshot.taking.take() {
             Some(taking) => taking,
+            // An attempt would take the room that the log needs for deletes.
+            None if self.space.is_some_and(|space| space.free < state.image_len_max()) => {
+                self.snapshot_had_no_room();
+                self.own_snapshot.pause_until_us = self.clock.now_us + SNAPSHOT_PAUSE_US;
+                return Ok(false);
+            }
             None => {
                 self.store.begin_snapshot(state.position)?;
                 self.own_snapshot.is_written = false;
@@ -109,6 +121,11 @@ impl Replica {
         Ok(sliced)
     }
 
+    /// Whether the last snapshot, taken or received, had no room, and one is still needed.
+    pub(super) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
+        self.own_snapshot.disk_full && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
+    }
+
     /// Logs it once, until a snapshot has succeeded again.
     pub(crate) fn snapshot_had_no_room(&mut self) {
         if !std::mem::replace(&mut self.own_snapshot.disk_full, true) {
@@ -132,13 +149,14 @@ impl Replica {
     }
 
     /// Deletes the log up to the snapshot, except for a tail for followers that are a little behind: half the limit of bytes, and by default no more than
-    /// for a state of medium size. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes.
+    /// for a state of medium size. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes. If
+    /// disk space is short, nothing stays.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
-        let limit = self.config.log_limit(self.store.snapshot());
+        let limit = if self.is_space_short(state) { 0 } else { self.config.log_limit(self.store.snapshot()) };
         let mut to = self.store.tail_start(limit / 2);
         if self.default_entries_max(state).is_some() {
             let bounds = &self.config.bounds;
-            to = to.max(self.store.tail_start(2 * bounds.log_bytes_default));
+            to = to.max(self.store.tail_start(2 * bounds.log_bytes_default)).max(self.store.base_for_space(limit));
             // Each entry needs 24 bytes of memory, and time at a start.
             to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2)));
         }
@@ -148,6 +166,7 @@ impl Replica {
         {
             to = pinned.index;
         }
+        let to = to.min(self.raft.snapshot().index);
         if self.raft.log().base().index < to {
             self.store.compact(to)?;
             self.raft.compact(to);

@@ -34,7 +34,7 @@ impl Server {
                 }
                 Event::Refused { .. } => {} // logged when its connections are closed
                 Event::DiskFull => {
-                    tracing::warn!("the disk is full: as leader this node refuses writes, and unsaved entries wait");
+                    tracing::warn!("the disk is full: as leader this node hands over, or refuses writes that add data");
                 }
                 Event::DiskHasRoom => tracing::info!("the disk has free space again"),
                 Event::NoRoomForSnapshot => tracing::warn!("disk full, cannot write a snapshot: the log cannot be compacted"),

@@ -29,6 +29,8 @@ pub(crate) struct Sessions {
     /// An unknown session born at or below this index is refused.
     horizon: Index,
     digest: u64,
+    /// Kept replies of all sessions.
+    reply_count: usize,
     views: Views<SessionId, Session>,
     bounds: Bounds,
     coverage: CoverageMarks,
@@ -54,10 +56,12 @@ impl Session {
         }
     }
 
-    fn keep(&mut self, call: &CallId, written: Option<Written>) {
-        let Some(written) = written else { return };
+    /// Returns the number of added replies.
+    fn keep(&mut self, call: &CallId, written: Option<Written>) -> usize {
+        let Some(written) = written else { return 0 };
         self.replies.push((call.seq, written));
         self.seq_max = self.seq_max.max(call.seq);
+        1
     }
 }
 
@@ -106,7 +110,7 @@ impl Sessions {
         let Some(session) = self.table.get_mut(&call.session) else {
             let admission = self.check(call);
             match admission {
-                Admission::Run => self.open(call, index, time_ms).keep(call, run()),
+                Admission::Run => self.reply_count += self.open(call, index, time_ms).keep(call, run()),
                 // A first call may come from a client that knew only an old index. A later one belongs to a session that existed and was evicted.
                 _ if call.seq > 1 => self.coverage.mark("a session was evicted while its calls were in flight"),
                 _ => self.coverage.mark("a call below the eviction horizon is refused"),
@@ -122,13 +126,14 @@ impl Sessions {
             let kept = session.replies.len();
             session.replies.retain(|(seq, _)| *seq >= call.first_unanswered);
             if session.replies.len() < kept {
+                self.reply_count -= kept - session.replies.len();
                 self.coverage.mark("the lowest unanswered number drops kept replies");
             }
         }
         self.digest = self.digest.wrapping_add(session_digest(call.session, session));
         let admission = session.check(call);
         match admission {
-            Admission::Run => session.keep(call, run()),
+            Admission::Run => self.reply_count += session.keep(call, run()),
             Admission::Repeated(_) => self.coverage.mark("a call that is in the log twice runs once"),
             Admission::Expired | Admission::OutOfWindow => {}
         }
@@ -203,6 +208,11 @@ impl Sessions {
         self.table.len() as u64
     }
 
+    /// An upper bound for their length in a snapshot.
+    pub(crate) fn image_len_max(&self) -> u64 {
+        (self.table.len() * size_of::<SessionImage>() + self.reply_count * size_of::<(u64, Written)>()) as u64
+    }
+
     /// Covers everything that decides whether a call runs: the sessions with their last activity, and the horizon.
     pub(crate) fn digest(&self) -> u64 {
         self.digest.wrapping_add(self.horizon.0)
@@ -226,6 +236,7 @@ impl Sessions {
     fn insert(&mut self, id: SessionId, session: Session) -> &mut Session {
         self.digest = self.digest.wrapping_add(session_digest(id, &session));
         self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
+        self.reply_count += session.replies.len();
         self.table.insert(id, session)
     }
 
@@ -248,6 +259,7 @@ impl Sessions {
         }
         let session = self.table.remove(&id).expect("both maps hold the same sessions");
         self.views.before_write(&id, &session);
+        self.reply_count -= session.replies.len();
         self.digest = self.digest.wrapping_sub(session_digest(id, &session));
         self.horizon = self.horizon.max(last_active_index);
         true

@@ -110,6 +110,8 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
         return;
     }
     let mut cluster = Cluster::prepare(1);
+    // Without snapshots no room is kept for them, so the log takes the last byte.
+    cluster.run_args = vec!["--max-log-bytes=-1".into()];
     let disk = SmallDisk::mount(&cluster.nodes[0].data_dir, 24 << 20);
     cluster.nodes[0].wrapper = disk.wrapper();
     cluster.start_all();
@@ -156,7 +158,7 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
     let mut random = fastrand::Rng::with_seed(host::seed());
     for round in 0..4 {
         let mut cluster = Cluster::prepare(1);
-        let disk = SmallDisk::mount(&cluster.nodes[0].data_dir, 48 << 20);
+        let disk = SmallDisk::mount(&cluster.nodes[0].data_dir, 64 << 20);
         cluster.nodes[0].wrapper = disk.wrapper();
         cluster.start_all();
         cluster.wait_healthy();

@@ -1,9 +1,8 @@
-//! A disk with space for the log but not for a snapshot: this is reported, writes go on as far as the log's limit allows, no acknowledged write
+//! A disk with space for the log but not for a snapshot: this is reported, only deletes are accepted, no acknowledged write
 //! is lost, and a snapshot is taken as soon as there is space.
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
 
 use tests::client::{Client, Failed};
 use tests::disk::SmallDisk;
@@ -16,11 +15,8 @@ const MIB: usize = 1 << 20;
 /// The length of a value. With the number of keys it gives a state, and so a snapshot, of 6 MiB.
 const LEN: usize = 64 * KIB;
 const KEYS: usize = 96;
-/// `--max-log-bytes`: above it a snapshot is due, and above four times that the leader refuses writes.
+/// `--max-log-bytes`: above it a snapshot is due.
 const MAX_LOG: usize = MIB;
-
-/// The timeout of a write to a full log; on a busy machine any call may take long.
-const REFUSED_AFTER: Duration = Duration::from_secs(5);
 
 const NO_ROOM: &str = "disk full, cannot write a snapshot";
 const ROOM_AGAIN: &str = "a snapshot was written: the disk has free space again";
@@ -60,12 +56,10 @@ impl Acknowledged {
     }
 }
 
-/// One put. While an unfinished snapshot occupies the space, the log may lack space for its next segment. Such a refusal is temporary, so the put
-/// is repeated. It is also repeated if a stalled machine has left the last attempt without a reply: replies come in the order of the requests.
+/// One put. It is repeated if a stalled machine has left the last attempt without a reply: replies come in the order of the requests.
 #[track_caller]
 fn put(client: &mut Client, number: usize) -> Result<(), String> {
-    wait_for("the log has room", WAIT_MAX, || match client.put(&key(number), value(number, LEN)) {
-        Err(Failed::NotDone(why)) if why.contains("disk full") => Err(why),
+    wait_for("a reply", WAIT_MAX, || match client.put(&key(number), value(number, LEN)) {
         Err(Failed::NotDone(why)) => Ok(Err(why)),
         Err(Failed::Unknown(why)) => Err(why),
         Ok(_) => Ok(Ok(())),
@@ -82,8 +76,8 @@ fn has_unfinished(data_dir: &Path) -> bool {
 }
 
 #[test]
-fn without_space_for_a_snapshot_the_log_grows_to_its_limit_and_nothing_is_lost() {
-    if host::lacks("mount", "without_space_for_a_snapshot_the_log_grows_to_its_limit_and_nothing_is_lost") {
+fn without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost() {
+    if host::lacks("mount", "without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost") {
         return;
     }
     let mut cluster = prepare(1);
@@ -100,37 +94,26 @@ fn without_space_for_a_snapshot_the_log_grows_to_its_limit_and_nothing_is_lost()
     });
     let before = number_of(&cluster, 0, "snapshot_index");
 
-    // Enough for the largest log, and too little for another snapshot.
-    disk.fill_but((5 * MIB + 512 * KIB) as u64);
-    let mut client = Client::new(&cluster.endpoints(), REFUSED_AFTER);
-    let (refused, why) = acknowledged.put(&mut client, KEYS..4 * KEYS).expect("a log has a limit");
-    assert!(why.contains("its log waits to be compacted"), "{why}");
-    let taken = (refused - KEYS) * LEN;
-    host::report(format!("{} KiB were written without room for a snapshot, then: {why}", taken / KIB));
-    // The entries that were in the log before the disk was filled count, too.
-    assert!((3 * MAX_LOG..=4 * MAX_LOG + LEN).contains(&taken), "{taken} bytes");
-    assert_eq!(cluster.log(0).matches(NO_ROOM).count(), 1, "it is said once\n{}", cluster.log(0));
-    assert_eq!(number_of(&cluster, 0, "snapshot_index"), before);
-    acknowledged.check(&mut client);
+    // Enough for the log, and too little for another snapshot.
+    disk.fill_but(3 * MIB as u64);
+    for start in 1..=2 {
+        wait_until("it says so", WAIT_MAX, || cluster.log(0).matches("the disk is full").count() == start);
+        let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
+        let why = put(&mut client, KEYS).expect_err("no room");
+        assert!(why.contains("disk full"), "{why}");
+        cluster.kvcli(["delete", &key(start)]).expect_code(0);
+        acknowledged.0.remove(&key(start));
+        acknowledged.check(&mut client);
+        cluster.kill(0);
+        cluster.start_node(0);
+    }
 
-    // Also a node that starts with such a disk.
-    cluster.kill(0);
-    cluster.start_node(0);
-    cluster.wait_healthy();
-    wait_until("the new process says so, too", WAIT_MAX, || cluster.log(0).matches(NO_ROOM).count() == 2);
-    // A new client, because the old one does not know yet that its connection has ended, and its next write would end unknown.
-    let mut client = Client::new(&cluster.endpoints(), REFUSED_AFTER);
-    let why = put(&mut client, refused).expect_err("its log is as long as before");
-    assert!(why.contains("its log waits to be compacted"), "{why}");
-    acknowledged.check(&mut client);
-
-    assert!(!cluster.log(0).contains(ROOM_AGAIN), "{}", cluster.log(0));
     disk.free();
+    cluster.wait_healthy();
+    let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
+    assert_eq!(acknowledged.put(&mut client, KEYS..2 * KEYS), None);
     wait_until("a snapshot is taken", WAIT_MAX, || number_of(&cluster, 0, "snapshot_index") > before);
-    wait_until("it says so", WAIT_MAX, || cluster.log(0).contains(ROOM_AGAIN));
-    let mut waiting_client = Client::new(&cluster.endpoints(), WAIT_MAX);
-    assert_eq!(acknowledged.put(&mut waiting_client, refused..refused + KEYS), None);
-    acknowledged.check(&mut waiting_client);
+    acknowledged.check(&mut client);
 }
 
 #[test]

@@ -77,6 +77,7 @@ fn peer_hello() -> impl Strategy<Value = PeerHello> {
                 term,
                 last_entry,
                 http_addr,
+                max_data_bytes: last_entry.index.0,
             }
         },
     )

@@ -14,6 +14,11 @@ impl Cluster {
         self.world.hosts[node].fill_disk(0);
     }
 
+    /// Gives a disk this size.
+    pub fn set_disk_bytes(&mut self, node: usize, bytes: u64) {
+        self.world.hosts[node].disk.set_space(Some(bytes));
+    }
+
     /// The disk has free space again.
     pub fn free_disk(&mut self, node: usize) {
         self.world.hosts[node].free_disk();

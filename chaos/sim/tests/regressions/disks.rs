@@ -125,7 +125,57 @@ fn a_leader_whose_followers_have_full_disks_refuses_writes_and_answers_reads() {
     let small = write_small(&mut cluster, leader);
     assert_eq!(reply_within(&mut cluster, 100, small), Some(DISK_FULL));
     assert_eq!((reads_answered(&mut cluster, 60), cluster.leader()), (60, Some(leader)));
+    let delete = cluster.write(leader, &Op::Delete { key: b"k" });
+    assert_eq!(reply_within(&mut cluster, 100, delete), Some(DISK_FULL));
     // With one of the followers the leader has a majority.
     cluster.free_disk(followers[0]);
     assert!(matches!(reply_within(&mut cluster, 1_000, large), Some(Reply::Written(_))));
+}
+
+/// The limit of their logs is far above the size of these disks.
+fn with_disks(mib: u64) -> Cluster {
+    let limits = sim::Limits { max_log_bytes: Some(1 << 30), max_log_entries: None };
+    let mut cluster = Cluster::new(crate::SEED, 3, sim::Conditions::reliable(), limits);
+    (0..3).for_each(|node| cluster.set_disk_bytes(node, mib << 20));
+    cluster
+}
+
+fn put_long(key: u8) -> clerk::Ask {
+    Op::Put { key: &[b'k', key], value: &[key; 100_000] }.into()
+}
+
+#[test]
+fn a_log_is_compacted_before_it_fills_its_disk() {
+    let mut cluster = with_disks(12);
+    let clerk = cluster.clerk();
+    for number in 0..=255 {
+        cluster.done(clerk, put_long(number % 20));
+    }
+}
+
+#[test]
+fn deletes_make_room_when_the_data_has_filled_all_disks() {
+    let mut cluster = with_disks(12);
+    let clerk = cluster.clerk();
+    for _ in 0..6 {
+        let count = (0..=255).take_while(|key| cluster.call(clerk, put_long(*key), 10_000).is_ok()).count();
+        assert!((20..60).contains(&count), "{count} values");
+        let leader = cluster.one_leader();
+        assert!((0..3).all(|node| cluster.status(node).disk_full));
+        let write = write_small(&mut cluster, leader);
+        assert_eq!(reply_within(&mut cluster, 100, write), Some(DISK_FULL));
+        cluster.done(clerk, Op::DeletePrefix { prefix: b"k" }.into());
+        cluster.run_for_ms(200);
+    }
+}
+
+#[test]
+fn a_leader_without_room_for_its_snapshots_hands_over() {
+    let mut cluster = with_disks(100);
+    let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
+    cluster.set_disk_bytes(leader, 12 << 20);
+    for key in 0..50 {
+        cluster.done(clerk, put_long(key));
+    }
+    assert!(!cluster.leads(leader) && cluster.status(leader).disk_full);
 }
