@@ -1,5 +1,7 @@
 //! kvraft with more and more clients, bytes, keys and nodes, and under overload.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 
 use crate::chart::{self, Chart};
@@ -17,6 +19,7 @@ const FILL_BYTES_MAX: usize = 64 << 10;
 const OVERLOAD_DEPTH: usize = 32;
 /// The ratio of a single round varies by a quarter.
 const OVERLOAD_ROUNDS: u32 = 9;
+const LARGE_VALUE_LEN: u32 = 16 << 10;
 const RESTARTS: usize = 5;
 
 /// A place on a curve: its value on the axis, the number of nodes, and the calls.
@@ -42,6 +45,10 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     if options.curve.is_none() {
         overload(options, &mut report).await?;
     }
+    if options.curve.as_ref().is_none_or(|name| name == "large") {
+        large_values(options, &mut report).await?;
+        many_keys(options, &mut report).await?;
+    }
     if options.write {
         chart::draw(&charts, &in_repository("docs/growth.svg"))?;
     }
@@ -55,8 +62,7 @@ async fn curve(options: &Options, title: &'static str, steps: &[Step], report: &
         let (_, nodes, _) = steps[0];
         let (mut cluster, mut keys) = (Kvraft::start(&options.programs, nodes, |_| ())?, 0);
         for &(x, _, point) in steps {
-            let depth = (FILL_BYTES_MAX / point.value_len).clamp(1, 64);
-            cluster.run(Point { connections: 16, depth, ..point }, Plan::Calls(keys..point.keys)).await?;
+            fill(&cluster, point, keys).await?;
             keys = point.keys;
             let both = [point, Point { operation: Operation::Get, ..point }];
             let [puts, gets] = in_turns(&cluster, both, options.rounds.unwrap_or(1), options.seconds).await?;
@@ -68,6 +74,48 @@ async fn curve(options: &Options, title: &'static str, steps: &[Step], report: &
         }
     }
     Ok(chart)
+}
+
+/// Creates the keys of `point` from `first` on.
+async fn fill(cluster: &Kvraft, point: Point, first: u32) -> Result<()> {
+    let depth = (FILL_BYTES_MAX / point.value_len).clamp(1, 64);
+    cluster.run(Point { connections: 16, depth, ..point }, Plan::Calls(first..point.keys)).await.map(drop)
+}
+
+/// Constant overwrites of a large state: the longest wait, and the peaks of memory and disk.
+async fn large_values(options: &Options, report: &mut Report) -> Result<()> {
+    let (mib, seconds) = (options.large_mib, options.large_seconds);
+    let point = Point { value_len: LARGE_VALUE_LEN as usize, keys: mib * ((1 << 20) / LARGE_VALUE_LEN), ..USUAL };
+    let cluster = Kvraft::start(&options.programs, 3, |_| ())?;
+    fill(&cluster, point, 0).await?;
+    let (mut run, mut disk_mib) = (std::pin::pin!(cluster.run(point, Plan::Seconds(seconds))), 0);
+    let puts = loop {
+        disk_mib = disk_mib.max(cluster.disk_mib_max());
+        if let Ok(puts) = tokio::time::timeout(Duration::from_millis(200), &mut run).await {
+            break puts?;
+        }
+    };
+    let longest_ms = puts.latency_us.max() / 1000;
+    let [memory, disk] = [cluster.resident_mib_max()?, disk_mib].map(|peak| peak as f64 / f64::from(mib));
+    report.line(&format!(
+        "\nOverwrites of {mib} MiB for {seconds} s: {}. The longest took {longest_ms} ms (aim: below 1000).",
+        summary(&[puts])
+    ));
+    report.line(&format!("Peaks of a node: memory {memory:.2} times the data (aim: below 1.5), disk {disk:.2} times (aim: below 4)."));
+    Ok(())
+}
+
+/// Puts with few keys and with many. Unlike the runs of the curve, these are long enough to pay for their snapshots.
+async fn many_keys(options: &Options, report: &mut Report) -> Result<()> {
+    let mut runs = Vec::new();
+    for (keys, seconds) in [(USUAL.keys, options.large_seconds / 10.0), (options.keys_max, options.large_seconds / 2.0)] {
+        let (cluster, point) = (Kvraft::start(&options.programs, 3, |_| ())?, Point { keys, value_len: 100, ..USUAL });
+        fill(&cluster, point, 0).await?;
+        runs.push(cluster.run(point, Plan::Seconds(seconds)).await?);
+    }
+    let ((few, many), keys) = (runs.split_at(1), options.keys_max);
+    report.line(&format!("Puts with {keys} keys: {}, or {:.2} of those with {} (aim: 0.7).", summary(many), ratio(many, few), USUAL.keys));
+    Ok(())
 }
 
 /// The median of several restarts.

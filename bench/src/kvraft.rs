@@ -98,6 +98,15 @@ impl Kvraft {
         wait_in_steps(Duration::from_millis(5), get).await.with_context(|| format!("{} does not serve:{}", node.name, node.log_end(5)))
     }
 
+    /// The longest log and snapshots that any node has now. Files that vanish meanwhile do not count.
+    pub(crate) fn disk_mib_max(&self) -> u64 {
+        let bytes = |node: &Node| -> u64 {
+            let files = ["log", "snapshot"].into_iter().flat_map(|dir| std::fs::read_dir(node.data_dir.join(dir))).flatten();
+            files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+        };
+        self.nodes.iter().map(bytes).max().unwrap_or(0) >> 20
+    }
+
     /// The most resident memory that any node has had.
     pub(crate) fn resident_mib_max(&self) -> Result<u64> {
         self.nodes.iter().filter_map(Node::pid).try_fold(0, |max, pid| {

@@ -32,11 +32,17 @@ pub(crate) struct Options {
     #[arg(long, group = "job")]
     pub(crate) growth: bool,
     /// With --growth: only this curve
-    #[arg(long, value_name = "NAME", value_parser = ["clients", "bytes", "keys", "nodes"], requires = "growth", conflicts_with = "write")]
+    #[arg(long, value_name = "NAME", value_parser = ["clients", "bytes", "keys", "nodes", "large"], requires = "growth", conflicts_with = "write")]
     pub(crate) curve: Option<String>,
     /// Where the curve of keys ends
     #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = value_parser!(u32).range(10_000..))]
     pub(crate) keys_max: u32,
+    /// The data of the large state, in MiB
+    #[arg(long, value_name = "N", default_value_t = 2048, value_parser = value_parser!(u32).range(1..=1 << 20))]
+    pub(crate) large_mib: u32,
+    /// How long the large state is overwritten. It must be long enough for several snapshots
+    #[arg(long, value_name = "S", default_value_t = 300.0)]
+    pub(crate) large_seconds: f64,
     /// Count instructions per call, and compare them with bench/instructions.txt
     #[arg(long, group = "job")]
     pub(crate) guard: bool,
