@@ -29,7 +29,7 @@ pub(crate) fn decoders(body: &[u8]) {
     if let Ok(status) = NodeStatus::decode(body) {
         let mut again = Vec::new();
         status.encode(&mut again);
-        assert_eq!(again, body[..again.len()], "status");
+        assert!(again.iter().zip(body.iter().chain(std::iter::repeat(&0))).all(|(ours, theirs)| ours == theirs), "status");
     }
 }
 

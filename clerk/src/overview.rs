@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::UNIX_EPOCH;
 
 use raft::{ClusterId, Index, NodeId, Term};
+use wire::health::{Context, Finding, Severity, findings};
 use wire::status::MemberStatus;
 use wire::{MemberRole, NodeStatus, RefusedReason, RoleName};
 
@@ -14,7 +16,7 @@ use crate::reason::{Reason, Tried};
 pub enum Verdict {
     /// There is a leader, and every member could replace any other.
     Healthy,
-    /// A majority follows a leader, but some member has a problem.
+    /// A majority follows a leader, but some member has a problem, or refuses requests.
     Degraded,
     /// No majority follows a leader: writes and reads wait.
     NoQuorum,
@@ -44,16 +46,10 @@ pub enum Problem {
     NoAnswer(Option<Reason>),
     /// It answers, but is not a member.
     NotMember,
-    /// The others refuse it, for this reason.
-    Refused(String),
-    /// It has no leader: messages of the others do not arrive.
-    NoLeader,
     /// It follows another leader than the majority.
     OtherLeader,
-    /// Its disk is full, so it can save no writes.
-    DiskFull,
-    /// Entries that were committed before it was asked, and that it has not applied yet.
-    Behind(u64),
+    /// The worst finding in its status.
+    Unfit(Finding),
 }
 
 impl fmt::Display for Problem {
@@ -62,12 +58,8 @@ impl fmt::Display for Problem {
             Problem::NoAnswer(Some(reason)) => reason.fmt(f),
             Problem::NoAnswer(None) => f.write_str("has never been up"),
             Problem::NotMember => f.write_str("not a member"),
-            Problem::Refused(reason) => write!(f, "refused by the others: {reason}"),
-            Problem::NoLeader => f.write_str("knows no leader"),
             Problem::OtherLeader => f.write_str("follows another leader"),
-            Problem::DiskFull => f.write_str("its disk is full"),
-            Problem::Behind(1) => f.write_str("1 entry behind"),
-            Problem::Behind(count) => write!(f, "{count} entries behind"),
+            Problem::Unfit(finding) => finding.fmt(f),
         }
     }
 }
@@ -83,11 +75,13 @@ pub struct Row {
     pub answer: Result<Box<NodeStatus>, Option<Reason>>,
     /// `None`: it could replace any other member.
     pub problem: Option<Problem>,
+    /// What else is wrong with it.
+    pub findings: Vec<Finding>,
 }
 
 impl Row {
     fn new(member: Option<MemberStatus>, address: String, answer: Result<Box<NodeStatus>, Option<Reason>>) -> Row {
-        Row { member, address, answer, problem: None }
+        Row { member, address, answer, problem: None, findings: Vec::new() }
     }
 
     /// Its status, if it has answered.
@@ -122,20 +116,24 @@ impl Row {
         self.member.as_ref().map(|member| member.id).or_else(|| self.status().map(|status| status.id))
     }
 
-    fn find_problem(&self, leader: Option<NodeId>, goal: Option<Index>) -> Option<Problem> {
-        let status = match &self.answer {
-            Ok(status) => status,
-            Err(reason) => return Some(Problem::NoAnswer(reason.clone())),
+    fn judge(&mut self, leader: Option<NodeId>, goal: Option<Index>, absent: &[NodeId]) {
+        self.problem = match &self.answer {
+            Err(reason) => Some(Problem::NoAnswer(reason.clone())),
+            Ok(_) if self.member.is_none() => Some(Problem::NotMember),
+            Ok(status) if status.leader.is_some() && leader.is_some_and(|leader| !follows(self, leader)) => Some(Problem::OtherLeader),
+            Ok(status) => {
+                let entries_behind = goal.map_or(0, |goal| goal.0.saturating_sub(status.applied_index.0));
+                let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+                self.findings = findings(status, Context { entries_behind, absent, now_s });
+                let is_unfit = self.findings.first().is_some_and(|worst| worst.rule.severity == Severity::Unfit);
+                is_unfit.then(|| Problem::Unfit(self.findings.remove(0)))
+            }
         };
-        let behind = goal.map_or(0, |goal| goal.0.saturating_sub(status.applied_index.0));
-        match leader {
-            _ if self.member.is_none() => Some(Problem::NotMember),
-            _ if (status.leader.is_none() || behind > 0) && !status.refused.is_empty() => Some(Problem::Refused(status.refused.clone())),
-            _ if status.leader.is_none() && leader != Some(status.id) => Some(Problem::NoLeader),
-            Some(leader) if !follows(self, leader) => Some(Problem::OtherLeader),
-            _ if status.disk_full => Some(Problem::DiskFull),
-            _ => (behind > 0).then_some(Problem::Behind(behind)),
-        }
+    }
+
+    /// Its findings that are more than warnings.
+    fn failures(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| finding.rule.severity < Severity::Warning)
     }
 }
 
@@ -185,8 +183,10 @@ impl Overview {
         rows.extend(answered.into_values().map(|(address, status)| Row::new(None, address, Ok(status))));
         rows.extend(silent.into_iter().map(|(address, reason)| Row::new(None, address, Err(reason))));
         let leader = leader_of(&rows);
+        let is_absent = |row: &&Row| row.status().is_none_or(|status| status.leader.is_none() || !status.refused.is_empty());
+        let absent: Vec<NodeId> = rows.iter().filter(is_absent).filter_map(Row::id).collect();
         for row in &mut rows {
-            row.problem = row.find_problem(leader, goal);
+            row.judge(leader, goal, &absent);
         }
         Overview { cluster_id: newest.map(|newest| newest.cluster_id), verdict: verdict_of(&rows, leader), leader, rows }
     }
@@ -265,9 +265,10 @@ impl Overview {
         }
     }
 
-    /// The name and the problem of each member that has one.
+    /// The problems of all members, and then their other findings, each with the name of its member.
     pub fn problems(&self) -> impl Iterator<Item = String> {
-        self.rows.iter().filter_map(|row| Some(format!("{}: {}", row.name(), row.problem.as_ref()?)))
+        let problems = self.rows.iter().filter_map(|row| Some(format!("{}: {}", row.name(), row.problem.as_ref()?)));
+        problems.chain(self.rows.iter().flat_map(|row| row.findings.iter().map(|finding| format!("{}: {finding}", row.name()))))
     }
 
     /// Everything in one line.
@@ -308,7 +309,9 @@ fn verdict_of(rows: &[Row], leader: Option<NodeId>) -> Verdict {
         _ if statuses().next().is_none() => Verdict::Unreachable,
         _ if !statuses().any(|status| status.formed) => Verdict::Forming,
         None => Verdict::NoQuorum,
-        Some(_) if rows.iter().filter(|row| row.member.is_some()).all(|row| row.problem.is_none()) => Verdict::Healthy,
+        Some(_) if rows.iter().filter(|row| row.member.is_some()).all(|row| row.problem.is_none() && row.failures().next().is_none()) => {
+            Verdict::Healthy
+        }
         Some(_) => Verdict::Degraded,
     }
 }

@@ -34,6 +34,10 @@ pub trait Disk: Debug {
     fn sync_dir(&mut self, dir: &str) -> io::Result<()>;
     /// Duration of the last sync of a file, with that of `write_tail` before it, in microseconds.
     fn last_sync_us(&self) -> u64;
+    /// Whether overwriting a file needs new space. Then a full disk can fail a save in a prepared segment.
+    fn is_copy_on_write(&self) -> bool {
+        false
+    }
     /// Free space in bytes. `None`: unknown.
     fn free_bytes(&self) -> Option<u64> {
         None

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
+use nix::sys::statfs::statfs;
 use nix::sys::statvfs::statvfs;
 
 use crate::direct::DirectWriter;
@@ -157,6 +158,11 @@ impl Disk for RealDisk {
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
         fs::File::open(self.path(dir))?.sync_all()
+    }
+
+    fn is_copy_on_write(&self) -> bool {
+        const BTRFS_ZFS_BCACHEFS: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+        statfs(&self.dir).is_ok_and(|found| BTRFS_ZFS_BCACHEFS.contains(&found.filesystem_type().0.into()))
     }
 
     fn free_bytes(&self) -> Option<u64> {

@@ -201,8 +201,9 @@ fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(plainly)?;
-        let joins = |row: &Row| row.member.as_ref().is_some_and(|member| member.role == MemberRole::Joining);
-        if !all || overview.verdict == Verdict::Healthy && !overview.rows.iter().any(joins) {
+        // Not the verdict: members whose memory is full must be restarted one by one, to raise their limit.
+        let is_missing = |row: &Row| row.member.as_ref().is_some_and(|member| member.role == MemberRole::Joining || row.problem.is_some());
+        if !all || overview.verdict <= Verdict::Degraded && !overview.rows.iter().any(is_missing) {
             return say(|out| output::ready(out, settings.mode, &overview));
         }
         let endpoints = overview.tried();

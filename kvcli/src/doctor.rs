@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use clerk::overview::{Problem, Row};
 use clerk::{Clerk, Overview, Reason, Verdict};
 use serde::Serialize;
+use wire::health::{NO_LEADER, Rule};
 use wire::status::NodeSetup;
 use wire::{NodeStatus, RefusedReason};
 
 use crate::calls;
 use crate::cli::Mode;
 use crate::escape::escape;
-use crate::expiry;
 use crate::failure::{Failure, plainly};
 use crate::interrupts::Interrupts;
 use crate::members::start_line;
@@ -23,12 +23,6 @@ use crate::settings::{Settings, clerk};
 const CLOCKS_COMPARED_FOR: Duration = Duration::from_secs(2);
 /// A clock may differ by this part of the time. Good ones differ by less than a thousandth.
 const CLOCK_TOLERANCE: f64 = 0.01;
-/// Syncs of a good disk take a few milliseconds at most.
-const SLOW_SYNC_US: u64 = 50_000;
-/// The figure covers the last minutes. If there were only a few syncs, the slowest one determines it.
-const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
-/// A disk must have room for a new snapshot beside the old one, and for the log that grows meanwhile: this many times the limit of the log.
-const ROOM_FOR_SNAPSHOTS: u64 = 3;
 
 /// Something that is wrong.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -88,13 +82,13 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
 fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let (problem, name) = (row.problem.as_ref()?, row.name());
     let (voters, up) = overview.voters();
-    if *problem == Problem::NoLeader && overview.leader.is_none() && up <= voters / 2 {
+    if matches!(problem, Problem::Unfit(finding) if *finding.rule == NO_LEADER) && overview.leader.is_none() && up <= voters / 2 {
         return None; // because of the members that do not answer
     }
     let peer_addr = row.member.as_ref().map_or("HOST:PORT", |member| &member.peer_addr);
     let replace = format!("kvcli member replace {name} {name}={peer_addr}");
     let next = match problem {
-        Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Loading, _))) | Problem::Behind(_) => {
+        Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Loading, _))) => {
             vec!["wait for it: kvcli wait --all".to_owned()]
         }
         Problem::NoAnswer(_) if row.member.is_none() => {
@@ -115,48 +109,28 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
             [start, check].into_iter().chain(replace).collect()
         }
         Problem::NotMember => vec!["stop it, and delete its data directory".to_owned()],
-        Problem::Refused(_) => vec![format!("replace it with a new, empty member: {replace}")],
-        Problem::NoLeader | Problem::OtherLeader => {
-            vec!["see whether it and the others reach each other at their peer addresses: kvcli member list".to_owned()]
-        }
-        Problem::DiskFull => vec!["free space on the disk with its data; the node resumes automatically: df DIR".to_owned()],
+        Problem::OtherLeader => steps(row, &NO_LEADER),
+        Problem::Unfit(finding) => steps(row, finding.rule),
     };
     Some(Finding { member: Some(name.to_owned()), finding: problem.to_string(), next })
 }
 
-/// Findings that `status` does not count as problems yet.
+fn steps(row: &Row, rule: &Rule) -> Vec<String> {
+    let peer_addr = row.member.as_ref().map_or("HOST:PORT", |member| &member.peer_addr);
+    rule.next.iter().map(|step| step.replace("NAME", row.name()).replace("HOST:PORT", peer_addr)).collect()
+}
+
+/// The other findings of members, and their differences.
 fn warnings(overview: &Overview) -> Vec<Finding> {
     let nodes: Vec<&NodeStatus> = overview.rows.iter().filter(|row| row.member.is_some()).filter_map(Row::status).collect();
-    let mut findings: Vec<Finding> = nodes.iter().flat_map(|node| disk_and_memory(node, Some(node.id) == overview.leader)).collect();
-    findings.extend(nodes.iter().filter_map(|node| certificate(node)));
-    findings.extend(differences(&nodes));
-    findings
-}
-
-fn certificate(node: &NodeStatus) -> Option<Finding> {
-    let finding = expiry::warning(node)?;
-    let renew = format!("renew it where the CA is kept: kvnode certs node {} HOST", node.name);
-    Some(Finding::of(&node.name, finding, &[&renew, "copy the new file to its machine: the node uses it at once"]))
-}
-
-fn disk_and_memory(node: &NodeStatus, leads: bool) -> Vec<Finding> {
-    let (used, mut findings) = (node.data_bytes, Vec::new());
-    let needed = wire::limits::default_log_bytes(used).saturating_mul(ROOM_FOR_SNAPSHOTS);
-    if let Some(free) = node.setup.and_then(|setup| setup.disk_free_bytes).filter(|free| *free < needed && !node.disk_full) {
-        let finding = format!("its disk is nearly full: {} are free, and snapshots may need {}", size(free), size(needed));
-        findings.push(Finding::of(&node.name, finding, &["free space on the disk with its data: df DIR"]));
-    }
-    if let Some(max) = node.max_data_bytes.filter(|max| max / 5 * 4 < used) {
-        let finding = format!("keys and values take {} of {}; beyond that it refuses writes", size(used), size(max));
-        let next = ["delete keys: kvcli delete --prefix P", "or restart all members with a higher limit: kvnode run --max-data-bytes SIZE"];
-        findings.push(Finding::of(&node.name, finding, &next));
-    }
-    if SLOW_SYNC_US < node.fsync_us_p99 && SYNCS_COUNT_AFTER_MS <= node.uptime_ms {
-        let finding = format!("its disk is slow: one sync in a hundred takes {} ms or longer", node.fsync_us_p99 / 1000);
-        let next = if leads { "let another member lead: kvcli transfer-leader" } else { "measure what clients see: kvcli bench" };
-        findings.push(Finding::of(&node.name, finding, &[next]));
-    }
-    findings
+    let found = overview.rows.iter().flat_map(|row| {
+        row.findings.iter().map(|found| Finding {
+            member: Some(row.name().to_owned()),
+            finding: found.to_string(),
+            next: steps(row, found.rule),
+        })
+    });
+    found.chain(differences(&nodes)).collect()
 }
 
 /// Settings that differ between members but should not.
@@ -169,8 +143,8 @@ fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
         let next = "install the newest on the others, one after the other, and after each: kvcli wait --all";
         add("members run different versions", found, next);
     }
-    let timing = |setup: NodeSetup| format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000);
-    if let Some(found) = differing(nodes, |node| node.setup.map(timing)) {
+    let timing = |setup: &NodeSetup| format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000);
+    if let Some(found) = differing(nodes, |node| node.setup.as_ref().map(timing)) {
         let next = "use the same --tick, --election-ticks and --heartbeat-ticks on all: kvnode config show";
         add("members have different election timeouts and heartbeats", found, next);
     }
@@ -256,7 +230,7 @@ mod tests {
     fn certificate_until(node: &mut NodeStatus, is_valid: bool) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
         let certificate_until_s = Some(if is_valid { now_s + (5 * 24 + 1) * 60 * 60 } else { 0 });
-        node.setup = Some(NodeSetup { disk_free_bytes: None, election_us: 1, heartbeat_us: 1, certificate_until_s });
+        node.setup.get_or_insert_default().certificate_until_s = certificate_until_s;
     }
 
     /// What is found if the status of n3 is changed like this.
@@ -270,24 +244,18 @@ mod tests {
     #[test]
     fn every_warning_names_the_member_or_the_difference() {
         assert_eq!(found(|_| {}), []);
-        let cases: [(Change, &str); 11] = [
+        let cases: [(Change, &str); 12] = [
             (|node| certificate_until(node, true), "n3: its certificate expires in 5 days"),
             (|node| certificate_until(node, false), "n3: others refuse its certificate"),
+            (|node| node.setup.get_or_insert_default().disk_free_bytes = Some(100 << 20), "n3: its disk is nearly full: 100MiB are free"),
             (
                 |node| {
-                    node.setup =
-                        Some(NodeSetup { disk_free_bytes: Some(100 << 20), election_us: 1, heartbeat_us: 1, certificate_until_s: None })
+                    (node.snapshot_bytes, node.log_bytes) = (64 << 20, 0);
+                    node.setup.get_or_insert_default().disk_free_bytes = Some(300 << 20);
                 },
-                "n3: its disk is nearly full: 100MiB are free",
+                "n3: its disk is nearly full: 300MiB are free, and snapshots may need 320MiB",
             ),
-            (
-                |node| {
-                    node.data_bytes = 64 << 20;
-                    node.setup =
-                        Some(NodeSetup { disk_free_bytes: Some(300 << 20), election_us: 1, heartbeat_us: 1, certificate_until_s: None })
-                },
-                "n3: its disk is nearly full: 300MiB are free, and snapshots may need 768MiB",
-            ),
+            (|node| node.setup.get_or_insert_default().copy_on_write = true, "n3: its data is on a copy-on-write file system"),
             (|node| node.data_bytes = 5 << 30, "n3: keys and values take 5120MiB of 5120MiB"),
             (|node| node.fsync_us_p99 = 80_000, "n3: its disk is slow: one sync in a hundred takes 80 ms"),
             (|node| node.version = "0.2.0".into(), "members run different versions: n1 0.1.0, n2 0.1.0, n3 0.2.0"),

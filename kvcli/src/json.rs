@@ -246,6 +246,8 @@ struct Node<'a> {
     fsync_us_p99: Option<u64>,
     uptime_ms: Option<u64>,
     version: Option<&'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<String>,
     disk_full: Option<bool>,
     max_data_bytes: Option<u64>,
     level: Option<u16>,
@@ -296,11 +298,12 @@ impl<'a> Node<'a> {
             fsync_us_p99: number(|status| status.fsync_us_p99),
             uptime_ms: number(|status| status.uptime_ms),
             version: status.map(|status| status.version.as_str()),
+            findings: row.findings.iter().map(ToString::to_string).collect(),
             disk_full: status.map(|status| status.disk_full),
             max_data_bytes: status.and_then(|status| status.max_data_bytes),
             level: status.map(|status| status.level.level),
-            disk_free_bytes: status.and_then(|status| status.setup?.disk_free_bytes),
-            certificate_until_s: status.and_then(|status| status.setup?.certificate_until_s),
+            disk_free_bytes: status.and_then(|status| status.setup.as_ref()?.disk_free_bytes),
+            certificate_until_s: status.and_then(|status| status.setup.as_ref()?.certificate_until_s),
         }
     }
 }

@@ -10,7 +10,6 @@ mod demo; // three nodes to try, with a killed leader
 mod doctor; // `kvcli doctor`
 mod escape; // escapes bytes for a terminal
 mod exit; // exit codes
-mod expiry; // warns before a certificate expires
 mod failure; // errors and their texts
 mod interrupts; // Ctrl-C and other signals
 mod json; // the JSON output for scripts

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::bench::{BenchArgs, BenchOp, Report};
 use clap::builder::styling::AnsiColor;
-use clerk::overview::Row;
 use clerk::{Item, Overview, Reading, Verdict, WriteOutcome, Written};
 use raft::Index;
 use serde::Serialize;
@@ -13,7 +12,6 @@ use wire::NodeStatus;
 
 use crate::cli::Mode;
 use crate::escape::escape;
-use crate::expiry;
 use crate::failure::Failure;
 use crate::json;
 use crate::terminal::Terminal;
@@ -224,8 +222,7 @@ pub(crate) fn overview(out: &mut impl Write, mode: Mode, terminal: Terminal, ove
             let headline = escape(overview.headline().as_bytes());
             let (verdict, rest) = headline.split_at(overview.verdict.name().len());
             writeln!(out, "{}{rest}", terminal.paint(colour, verdict))?;
-            let expiring = |row: &Row| Some(format!("{}: {}", row.name(), expiry::warning(row.status()?)?));
-            let problems: Vec<String> = overview.problems().chain(overview.rows.iter().filter_map(expiring)).collect();
+            let problems: Vec<String> = overview.problems().collect();
             problems.iter().try_for_each(|problem| writeln!(out, "{}", terminal.paint(AnsiColor::Yellow, &escape(problem.as_bytes()))))?;
             if overview.verdict != Verdict::Healthy || !problems.is_empty() {
                 writeln!(out, "what to do: kvcli doctor")?;
@@ -493,6 +490,7 @@ pub(crate) mod tests {
             // The other members refuse a wiped node, so it answers clients but has no leader.
             (third(|status| status.leader = None), "knows no leader"),
             (third(|status| status.leader = Some(NodeId(1))), "follows another leader"),
+            (third(|status| status.setup.get_or_insert_default().unreached = vec![NodeId(1)]), "it cannot reach n1"),
             (third(|status| status.disk_full = true), "its disk is full"),
             (third(|status| status.applied_index = Index(3)), "15 entries behind"),
             (refused(RefusedReason::Loading), "loading its data"),
@@ -566,10 +564,17 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_cluster_that_refuses_writes_for_lack_of_memory_is_not_healthy() {
+        let mut third = status(3, RoleName::Follower, Some(2));
+        third.data_bytes = (5 << 30) - 100;
+        let summary = seen(Ok(third)).summary();
+        assert!(summary.starts_with("degraded: 3/3 voters") && summary.ends_with("it refuses writes that do not fit"), "{summary}");
+    }
+
+    #[test]
     fn status_warns_of_an_expired_certificate() {
         let mut third = status(3, RoleName::Follower, Some(2));
-        third.setup =
-            Some(wire::status::NodeSetup { disk_free_bytes: None, election_us: 1, heartbeat_us: 1, certificate_until_s: Some(1) });
+        third.setup = Some(wire::status::NodeSetup { certificate_until_s: Some(1), ..Default::default() });
         let [table, ..] = shown(|out, mode| overview(out, mode, SCREEN, &seen(Ok(third.clone()))));
         assert!(table.contains("n3: others refuse its certificate; its log says why\nwhat to do: kvcli doctor\n"), "{table}");
     }

@@ -31,6 +31,8 @@ pub struct Node {
     pub(crate) apply_until: Index,
     /// As in `NodeSetup`.
     pub(crate) certificate_until_s: Option<u64>,
+    /// As in `NodeSetup`.
+    pub(crate) unreached: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,6 +82,7 @@ impl Node {
             counters,
             apply_until: Index(0),
             certificate_until_s: None,
+            unreached: Vec::new(),
         })
     }
 

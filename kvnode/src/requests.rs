@@ -405,7 +405,7 @@ impl Node {
     }
 
     /// Whether the leader may have committed more than this node has applied, for some time.
-    fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         let age_ms = self.requests.staleness.ms(self.replica.clock.now_us);
         self.replica.raft.leader().is_none() || age_ms.is_none_or(|age_ms| age_ms > limits::BEHIND_MS)
     }

@@ -420,6 +420,8 @@ impl Server {
     /// The timers of the server itself. Call it after a tick.
     fn run_timers(&mut self, now: Instant) {
         self.watchdog.ping(now);
+        let others = self.node.raft().membership().voters.iter().copied().filter(|voter| *voter != self.node.raft().id());
+        self.node.unreached = others.filter(|voter| !self.network.is_connected(*voter, Purpose::Control)).collect();
         self.node.count_peer_bytes(std::mem::take(&mut self.network.peer_bytes));
         if self.seeds.take_answers(|hello| self.node.greeted(hello)) {
             self.update_members(now);

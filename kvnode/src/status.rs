@@ -1,11 +1,17 @@
 //! The reply to a status request.
 
 use wire::command::MemberRole;
+use wire::health::{Context, Finding, findings};
 use wire::status::{MemberStatus, NodeSetup, NodeStatus, RoleName};
 
 use crate::node::Node;
 
 impl Node {
+    /// What is wrong with this node, as far as it can tell alone.
+    pub(crate) fn findings(&self, now_s: u64) -> Vec<Finding> {
+        findings(&self.status(), Context { entries_behind: self.is_behind().into(), absent: &[], now_s })
+    }
+
     pub fn status(&self) -> NodeStatus {
         let Node { state, replica, counters, certificate_until_s, .. } = self;
         let (config, raft, store) = (&replica.config, &replica.raft, &replica.store);
@@ -58,6 +64,8 @@ impl Node {
                 election_us: config.election_us(),
                 heartbeat_us: u64::from(config.heartbeat_ticks) * config.tick_us,
                 certificate_until_s: *certificate_until_s,
+                copy_on_write: store.is_copy_on_write(),
+                unreached: self.unreached.clone(),
             }),
         }
     }

@@ -22,7 +22,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes: {{ $labels.outcome }}"
-          description: Deletes still work when the memory is full. Free the disk, or raise --max-data-bytes on all members.
+          description: Delete keys, free the disk, or raise --max-data-bytes on all members.
+
+      - alert: KvnodeUnhealthy
+        expr: kvnode_finding{severity!="warning"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $labels.summary }}"
+          description: The node refuses requests, or could not replace another one. `kvcli doctor` says what to do.
 
       - alert: KvnodeDown
         expr: up{job="kvnode"} == 0

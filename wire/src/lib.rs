@@ -37,6 +37,7 @@ pub mod command; // payloads of log entries
 #[cfg(test)]
 mod document; // tests that docs/PROTOCOL.md agrees with the code
 pub mod frame; // separates messages in a stream of bytes
+pub mod health; // what is wrong with a node
 pub mod hello; // the first frame on every connection
 #[cfg(test)]
 mod hex; // hexadecimal digits in tests

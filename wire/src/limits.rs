@@ -63,11 +63,3 @@ pub const TOKEN_LEN_MAX: usize = 256;
 pub const USERS_LEN_MAX: usize = 1 << 20;
 /// Members of a cluster, including learners.
 pub const MEMBERS_MAX: usize = 32;
-
-/// By default a node takes a snapshot when its log is longer than this, in bytes. `snapshot_len` is the length of its last one.
-///
-/// With a log of four snapshots these are only a fifth of all written bytes (dissertation 5.1.2). The lower bound spares a small state many snapshots. The
-/// upper one saves disk space and time at a start, but a log shorter than the snapshot would make the node write mostly snapshots.
-pub fn default_log_bytes(snapshot_len: u64) -> u64 {
-    snapshot_len.saturating_mul(4).clamp(64 << 20, 256 << 20).max(snapshot_len)
-}

@@ -3,7 +3,7 @@
 
 use raft::{ClusterId, Index, NodeId, Term};
 
-use crate::codec::{Address, DecodeError, Explanation, Field, Name, Reader, Version};
+use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Version};
 use crate::level::ClusterLevel;
 use crate::member::MemberRole;
 
@@ -97,7 +97,7 @@ encoded! {
     }
 
     /// The disk and the settings of a node.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct NodeSetup {
         /// Free space on the disk with its data, in bytes. `None`: unknown.
         pub disk_free_bytes: Option<u64>,
@@ -107,6 +107,10 @@ encoded! {
         pub heartbeat_us: u64,
         /// Until when others accept its certificate, in seconds since 1970. 0: they refuse it. `None`: no TLS.
         pub certificate_until_s: Option<u64>,
+        /// Whether its file system needs new space to overwrite a file.
+        pub copy_on_write: bool as Later<bool>,
+        /// The voters to which it has no connection.
+        pub unreached: Vec<NodeId> as Later<Vec<NodeId>>,
     }
 
     /// A member, as this node knows it.
@@ -215,7 +219,14 @@ mod tests {
             level: ClusterLevel { level: 1, version: "0.2.0".into(), pinned: Some(2) },
             level_max: 3,
             refused: "no".into(),
-            setup: Some(NodeSetup { disk_free_bytes: Some(23), election_us: 24, heartbeat_us: 25, certificate_until_s: Some(26) }),
+            setup: Some(NodeSetup {
+                disk_free_bytes: Some(23),
+                election_us: 24,
+                heartbeat_us: 25,
+                certificate_until_s: Some(26),
+                copy_on_write: true,
+                unreached: vec![NodeId(27)],
+            }),
         }
     }
 
@@ -236,7 +247,7 @@ mod tests {
                 0500 302e312e30 00 0100 # version, formed, members
                 1500000000000000 0100 6e 01 0000 0100 70 00 01 01 1600000000000000
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
-                01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 # setup"
+                01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 1b00000000000000 # setup"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -252,8 +263,8 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 34; // without the setup
-        for len in (0..bytes.len()).filter(|len| *len != earlier) {
+        let earlier = bytes.len() - 45; // without the setup
+        for len in (0..bytes.len()).filter(|len| ![earlier, earlier + 34, earlier + 35].contains(len)) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }
         assert_eq!(NodeStatus::decode(&bytes[..earlier]), Ok(NodeStatus { setup: None, ..status(RoleName::Leader) }));

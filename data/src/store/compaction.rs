@@ -163,6 +163,10 @@ impl Store {
         self.is_space_short
     }
 
+    pub fn is_copy_on_write(&self) -> bool {
+        self.disk.is_copy_on_write()
+    }
+
     /// The usual length of a segment.
     pub fn segment_len(&self) -> u64 {
         self.segment_len

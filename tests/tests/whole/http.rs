@@ -196,6 +196,26 @@ fn any_node_leads_to_the_leader_and_an_unknown_write_is_called_that() {
 }
 
 #[test]
+fn status_doctor_and_metrics_all_report_a_node_that_refuses_writes() {
+    let mut cluster = Cluster::prepare(1);
+    cluster.run_args = vec!["--max-data-bytes=10000".into()];
+    cluster.serve_http();
+    cluster.start_all();
+    cluster.wait_healthy();
+    let is_in_metrics =
+        || get(&cluster, 0, "/metrics").1.contains("kvnode_finding{severity=\"refusing\",summary=\"its memory is full\"} 1");
+    assert!(!is_in_metrics());
+    cluster.kvcli(["put", "a", &"v".repeat(9_000)]).expect_code(0);
+    cluster.kvcli(["put", "b", &"v".repeat(1_000)]).expect_code(3);
+    assert!(is_in_metrics());
+    for command in ["status", "doctor"] {
+        let ran = cluster.kvcli(["-o", "json", command]);
+        assert!(ran.code != 0 && String::from_utf8_lossy(&ran.stdout).contains("it refuses writes that do not fit"), "{ran}");
+    }
+    cluster.kvcli(["wait", "--all"]).expect_code(0);
+}
+
+#[test]
 fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
     if host::lacks("browser", "the_status_page_follows_the_cluster_while_its_leader_is_killed") {
         return;

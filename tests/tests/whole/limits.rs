@@ -65,7 +65,7 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     cluster.run_args = tests_own;
     cluster.run_args.extend(["--max-data-bytes", "100KiB"].map(String::from));
     cluster.start_all();
-    cluster.wait_healthy();
+    cluster.kvcli(["wait", "--all"]).expect_code(0);
     cluster.wait_equal();
     let again = cluster.status();
     assert_eq!(again.number("n1", "data_bytes"), full.number("n1", "data_bytes"));
@@ -95,7 +95,7 @@ fn a_node_refuses_writes_before_its_memory_is_exhausted() {
     let done = ran.stderr.lines().find_map(|line| line.split_once(" lines done")?.0.parse().ok()).expect("an account");
     cluster.kill(0);
     cluster.start_all();
-    cluster.wait_healthy();
+    cluster.kvcli(["wait", "--all"]).expect_code(0);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     expect_all(&mut client, "k", done, 64 << 10);
     cluster.kvcli(["delete", "--must-exist", "k00000"]).expect_code(0);

@@ -56,7 +56,11 @@ fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
     cluster.kill(2);
     wait_for("an alert is about to fire", WAIT_MAX, || {
         let answer = ask("alerts")?.to_string();
-        if answer.contains("KvnodeDown") && answer.contains(&targets[2]) { Ok(()) } else { Err(answer) }
+        if answer.contains("KvnodeDown") && answer.contains("KvnodeUnhealthy") && answer.contains(&targets[2]) {
+            Ok(())
+        } else {
+            Err(answer)
+        }
     });
     prometheus.kill().and_then(|()| prometheus.wait()).expect("it runs");
 }

@@ -375,6 +375,8 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                     election_us: n[1],
                     heartbeat_us: n[2],
                     certificate_until_s: voter.then_some(n[3]),
+                    copy_on_write: disk_full,
+                    unreached: leader.into_iter().collect(),
                 }),
             }
         },

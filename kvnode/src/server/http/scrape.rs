@@ -1,10 +1,12 @@
 //! `/metrics`.
 
 use std::borrow::Cow;
+use std::time::UNIX_EPOCH;
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use wire::Purpose;
+use wire::health::Rule;
 
 use super::response::Response;
 use crate::memory;
@@ -17,6 +19,13 @@ impl Server {
     pub(super) fn metrics(&self, origin: Option<&str>) -> Response<'static> {
         let mut metrics = Metrics::new();
         self.node.add_metrics(&mut metrics);
+        let findings = self.node.findings(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        let labels = |rule: &Rule| vec![("severity", rule.severity.name().to_owned()), ("summary", rule.summary.to_owned())];
+        metrics.gauges(
+            "finding",
+            "1 for each thing that is wrong with this node",
+            findings.iter().map(|finding| (labels(finding.rule), 1)),
+        );
 
         let mut connections = [("client", 0), ("http", 0), ("peer", 0)];
         for (_, connection) in self.network.iter() {
