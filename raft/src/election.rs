@@ -295,8 +295,7 @@ impl Raft {
 
     /// Whether a candidate with this last entry has everything that may be committed (5.4.1).
     fn is_up_to_date(&self, last: EntryId) -> bool {
-        let own = self.log.last();
-        (own.term, own.index) <= (last.term, last.index)
+        self.log.last().rank() <= last.rank() && self.floor.is_none_or(|floor| floor.rank() <= last.rank())
     }
 
     pub(crate) fn normal_timer(&mut self) -> Timer {

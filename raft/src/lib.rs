@@ -59,6 +59,7 @@ mod role; // follower, pre-candidate, candidate, leader
 mod raft; // inputs, outputs and the rules for terms: start here
 
 mod election; // timers, pre-votes, votes
+mod floor; // a node that has lost entries
 mod membership_change; // members are added and removed
 mod reads; // linearizable reads without a log entry
 mod replication; // appends, acknowledgements, commit

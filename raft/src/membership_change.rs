@@ -67,7 +67,7 @@ impl Raft {
     /// Whether this node may stand for election. One that was removed still may while that is not committed: perhaps only its log holds the removal, and
     /// nobody with a shorter log can be elected (dissertation 4.2.2).
     pub(crate) fn may_stand(&self) -> bool {
-        self.membership.voters.contains(&self.config.id) || self.replaced.had_voter(self.config.id)
+        self.floor.is_none() && (self.membership.voters.contains(&self.config.id) || self.replaced.had_voter(self.config.id))
     }
 
     /// A leader replicates to the present members, and counts the present voters.

@@ -72,6 +72,8 @@ pub struct Raft {
     pub(crate) replaced: Replaced,
     /// The log agrees with that of this term's leader up to here, as far as this process has told the leader.
     pub(crate) acknowledged_index: Index,
+    /// The log reached this far before it was damaged.
+    pub(crate) floor: Option<EntryId>,
     /// Elections need every vote, not a majority.
     pub(crate) every_vote: bool,
     /// Others should stand for election first, and the leader is told.
@@ -119,6 +121,7 @@ impl Raft {
             membership_index: applied_index,
             replaced: Replaced::default(),
             acknowledged_index: Index(0),
+            floor: None,
             every_vote: false,
             disk_full: false,
             role: Role::Follower(Follower::new(None, timer)),
@@ -240,6 +243,7 @@ impl Raft {
     pub fn saved(&mut self, token: SaveToken) {
         self.saves.finish(token);
         self.log.finish_save();
+        self.check_floor();
         self.count_own_vote();
         self.advance_commit();
     }

@@ -68,6 +68,7 @@ impl Raft {
         self.membership = membership;
         self.membership_index = last.index;
         self.replaced.clear();
+        self.check_floor();
         self.saves.log_replaced(self.is_dirty());
         if let Role::Follower(follower) = &self.role
             && let Some(leader) = follower.leader

@@ -20,6 +20,7 @@ impl Raft {
             membership_index,
             replaced,
             acknowledged_index,
+            floor,
             every_vote,
             disk_full,
             commit_index,
@@ -34,7 +35,7 @@ impl Raft {
             read_results,
             coverage: _,
         } = self;
-        (hard_state, membership, membership_index, replaced, acknowledged_index, every_vote, disk_full).hash(hasher);
+        (hard_state, membership, membership_index, replaced, acknowledged_index, floor, every_vote, disk_full).hash(hasher);
         (commit_index, handed_out, applied_index, snapshot, outbox, read_rounds, read_results).hash(hasher);
         log.hash_held(hasher);
         saves.hash_distances(hasher);

@@ -83,7 +83,7 @@ impl Raft {
     /// The leader hands over to this node, which stands for election at once, without asking for pre-votes: the others still hear that leader.
     pub(crate) fn handle_timeout_now(&mut self, from: NodeId) {
         let is_from_leader = matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));
-        if is_from_leader && !self.disk_full && self.membership.voters.contains(&self.config.id) {
+        if is_from_leader && self.floor.is_none() && !self.disk_full && self.membership.voters.contains(&self.config.id) {
             let timer = self.normal_timer();
             self.become_candidate(timer, ElectionReason::Transfer);
         }

@@ -132,10 +132,11 @@ impl History {
         ensure(node.applied.len() <= self.committed.len(), || format!("{raft} applied what nobody committed"))
     }
 
-    /// Checks that a majority of the disks holds every committed entry, which clients rely on.
+    /// Checks that a majority of the disks holds every committed entry, or knows that it has lost it.
     pub(crate) fn check_disks(&self, nodes: [&Node; 3]) -> Checked {
         for (entry, _) in self.committed() {
-            let copies = nodes.iter().filter(|node| node.on_disk(entry.index) == Some(entry.term)).count();
+            let has_lost = |node: &Node| node.raft.floor().is_some_and(|floor| entry.rank() <= floor.rank());
+            let copies = nodes.iter().filter(|node| node.on_disk(entry.index) == Some(entry.term) || has_lost(node)).count();
             ensure(copies >= 2, || format!("{entry} is committed and on {copies} of 3 disks"))?;
         }
         Ok(())

@@ -17,6 +17,7 @@ pub(crate) enum Kind {
     Read,
     Break,
     Crash,
+    Damage,
     Compact,
     /// A message arrives and stays in flight.
     Repeat,
@@ -24,7 +25,7 @@ pub(crate) enum Kind {
     LateSave,
 }
 
-pub(crate) const KINDS: usize = 11;
+pub(crate) const KINDS: usize = 12;
 /// No limit.
 const ANY: u8 = u8::MAX;
 
@@ -40,6 +41,7 @@ impl Event {
             Event::Read(_) => Some(Kind::Read),
             Event::Break(_) => Some(Kind::Break),
             Event::Crash { .. } | Event::CrashInstalling => Some(Kind::Crash),
+            Event::Damage { .. } => Some(Kind::Damage),
             Event::Compact => Some(Kind::Compact),
             Event::Saved | Event::Fetch(_) | Event::Install => None,
         }
@@ -222,6 +224,24 @@ const SNAPSHOTS: Model = Model {
     ..LED
 };
 
+/// Up to two nodes lose their logs around an election.
+const DAMAGE: Model = Model {
+    name: "damage",
+    left: Left::nothing().and(2, Kind::Damage).and(1, Kind::Propose).and(1, Kind::Campaign),
+    depths: [13, 40],
+    sees: Seen { term_max: 2, committed_max: 2, ..LED.sees },
+    ..LED
+};
+
+/// A node loses its log, and crashes while it gets entries or a snapshot again.
+const REFILL: Model = Model {
+    name: "refill",
+    left: Left::nothing().and(1, Kind::Damage).and(1, Kind::Break).and(1, Kind::Compact).and(1, Kind::Crash).and(1, Kind::LateSave),
+    depths: [12, 40],
+    sees: Seen { installs: 1, ..LED.sees },
+    ..LED
+};
+
 /// Searches to the depth for tests, to that of `cargo xtask explore` (`KVRAFT_EXPLORE=deep`), or to a given one.
 fn explore(model: Model) {
     let [in_tests, deep] = model.depths;
@@ -305,4 +325,14 @@ fn heartbeat_replies() {
 #[test]
 fn snapshots() {
     explore(SNAPSHOTS);
+}
+
+#[test]
+fn damage() {
+    explore(DAMAGE);
+}
+
+#[test]
+fn refill() {
+    explore(REFILL);
 }

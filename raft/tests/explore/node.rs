@@ -36,6 +36,10 @@ pub(crate) enum Event {
     Crash {
         save_survives: bool,
     },
+    /// It restarts without its log and its snapshot.
+    Damage {
+        knows_end: bool,
+    },
     /// A snapshot of everything applied is on disk, and the log before it is dropped.
     Compact,
     /// The requested snapshot has arrived.
@@ -102,6 +106,7 @@ impl Node {
             events.extend([Event::Saved, Event::Crash { save_survives: true }]);
         }
         events.push(Event::Crash { save_survives: false });
+        events.extend([true, false].map(|knows_end| Event::Damage { knows_end }));
         if raft.is_leader() {
             events.extend([Event::StepDown, Event::Beat, Event::Propose]);
             events.extend(raft.progress().map(|(peer, _)| Event::Break(peer)));
@@ -153,11 +158,17 @@ impl Node {
                 if let Some(save) = self.outstanding.take().filter(|_| *save_survives) {
                     self.disk.write(&save);
                 }
-                return self.restart();
+                return self.restart(self.raft.floor());
+            }
+            Event::Damage { knows_end } => {
+                let Disk { hard_state, base, entries, .. } = std::mem::take(&mut self.disk);
+                let last = if *knows_end { entries.last().map_or(base, |meta| meta.id()) } else { EntryId::end_of(hard_state.term) };
+                self.disk.hard_state = if *knows_end { hard_state } else { HardState { term: hard_state.term.next(), voted_for: None } };
+                return self.restart(self.raft.floor().into_iter().chain([last]).max_by_key(|floor| floor.rank()));
             }
             Event::CrashInstalling => {
                 self.disk.snapshot = self.fetched.take();
-                return self.restart();
+                return self.restart(self.raft.floor());
             }
             _ => {}
         }
@@ -199,13 +210,14 @@ impl Node {
                 node.raft.install(last, membership);
                 said.facts.push(Fact::Installed);
             }
-            Event::Crash { .. } | Event::CrashInstalling => unreachable!("done above"),
+            Event::Crash { .. } | Event::CrashInstalling | Event::Damage { .. } => unreachable!("done above"),
         })
     }
 
-    fn restart(&mut self) -> Said {
+    fn restart(&mut self, floor: Option<EntryId>) -> Said {
         self.config.incarnation.0 += 1;
         *self = Node::new(self.config.clone(), self.disk.clone());
+        self.raft.set_floor(floor);
         self.step(false, |_, _| {})
     }
 

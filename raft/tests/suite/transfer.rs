@@ -138,3 +138,23 @@ fn a_timeout_now_message_is_accepted_only_from_the_present_leader() {
     let vote = Message::RequestVote { term: Term(2), last_log_index: Index(1), last_log_term: Term(1), transfer: true };
     assert_eq!(said(&mut cluster), to_each([2, 3], &vote), "the others still hear the leader, and vote all the same");
 }
+
+#[test]
+fn a_node_below_its_floor_does_not_take_over() {
+    let mut cluster = led();
+    let term = cluster.raft(1).term();
+    cluster.input(2, |raft| raft.set_floor(Some(EntryId::end_of(term))));
+    cluster.step(2, 1, Message::TimeoutNow { term });
+    assert_eq!(cluster.raft(2).term(), term);
+}
+
+#[test]
+fn only_saved_entries_reach_a_floor() {
+    let mut cluster = led();
+    cluster.hold_saves(2);
+    cluster.propose(1).expect("it leads");
+    cluster.settle();
+    let floor = Some(cluster.raft(2).log().last());
+    cluster.input(2, |raft| raft.set_floor(floor));
+    assert_eq!(cluster.raft(2).floor(), floor);
+}
