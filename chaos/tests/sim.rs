@@ -201,7 +201,7 @@ fn bad_input_is_named_and_exits_64() {
         (&["--seeds", "1..2", "--end", "4s"], "cannot be used with"),
         (
             &["--profile", "stormy"],
-            "there is no profile stormy; there are default, calm, network, disk, crash, snapshots, clients, sizes, bank, registry, caches, storm, large",
+            "there is no profile stormy; there are default, calm, network, disk, crash, snapshots, clients, sizes, bank, registry, caches, storm, damage, large",
         ),
         (&["--seed", "1", "--without", "rain"], "there are kills, power-cuts, "),
         (&["--seed", "1", "--faults", "1,two"], "\"two\" is not the number of a fault"),

@@ -69,7 +69,10 @@ impl fmt::Display for Reason {
             Reason::Connect(why) => write!(f, "{why}"),
             Reason::ConnectTimeout => write!(f, "no connection in time"),
             Reason::NoGreeting => write!(f, "connected, but it says nothing (stopped, or not a kvnode?)"),
-            Reason::Refused(RefusedReason::Loading, _) => write!(f, "loading its data"),
+            Reason::Refused(RefusedReason::Loading, message) => {
+                let details = message.find(": ").map_or("", |at| &message[at..]);
+                write!(f, "loading its data{details}")
+            }
             Reason::Refused(_, message) => write!(f, "refused: {message}"),
             Reason::Garbled(why) => write!(f, "does not speak our protocol: {why}"),
             Reason::NoReply => write!(f, "no reply in time"),

@@ -12,11 +12,14 @@
 //! |     32 |    8 | term            | hard state                                                                            |
 //! |     40 |    8 | voted_for       | hard state; 0: nobody                                                                 |
 //! |     48 |    8 | commit          | a hint: everything up to here is committed                                            |
-//! |     56 |    4 | kind            | 0: entries; 1: *base*, see below; anything else is no batch of this version           |
+//! |     56 |    2 | kind            | 0: entries; 1: *base*, see below; anything else is no batch of this version           |
+//! |     58 |    2 | padding_len     | unused bytes after the body, which no checksum covers                                 |
 //! |     60 |    4 | tag             | the low half of the segment's salt                                                    |
 //!
 //! A base batch has no entries. It makes the log begin here: the entry before the first has index `first_index` - 1 and term `last_entry_term`, a
 //! snapshot covers everything up to it, and the entries of older batches no longer count.
+//!
+//! In a protected log the padding fills the last block of 4 KiB. So no save writes a physical sector that holds an earlier one.
 //!
 //! Batches follow each other without gaps, the first one after the segment's header, at offsets that are multiples of 8. "Seeded" means that cluster
 //! id (16 bytes), segment sequence (8) and the batch's offset (8) go into the checksum first, and that their checksum is XORed with the
@@ -30,7 +33,7 @@ use raft::{ClusterId, ENTRY_HEADER_LEN, EntryHeader, EntryId, HardState, Index, 
 use crate::checksum::Seed;
 use crate::disk::nonzero_len;
 use crate::error::{BatchDamage, Inconsistency};
-use crate::limits::BATCH_BODY_LEN_MAX;
+use crate::limits::{BATCH_BODY_LEN_MAX, BLOCK_LEN};
 use crate::salt::Salt;
 use crate::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 use crate::segment_name::SegmentName;
@@ -53,6 +56,7 @@ pub struct BatchHeader {
     pub body_crc: u32,
     /// A multiple of 8.
     pub body_len: u32,
+    pub padding_len: u16,
     pub entry_count: u32,
     /// Index of the first entry. Without entries: the next index of the log.
     pub first_index: Index,
@@ -67,7 +71,17 @@ pub struct BatchHeader {
 impl BatchHeader {
     /// From the start of this batch to the start of the next.
     pub fn batch_len(&self) -> u64 {
-        BATCH_HEADER_LEN as u64 + u64::from(self.body_len)
+        BATCH_HEADER_LEN as u64 + u64::from(self.body_len) + u64::from(self.padding_len)
+    }
+
+    /// The last entry of the log, including this batch.
+    pub(crate) fn last(&self) -> EntryId {
+        EntryId { index: Index(self.first_index.prev().0.saturating_add(self.entry_count.into())), term: self.last_entry_term }
+    }
+
+    /// Where the next batch begins, if this one begins at `offset`.
+    pub(crate) fn end(&self, offset: usize) -> usize {
+        offset + BATCH_HEADER_LEN + self.body_len as usize + usize::from(self.padding_len)
     }
 
     fn encode(&self, seed: &Seed) -> [u8; BATCH_HEADER_LEN] {
@@ -88,7 +102,8 @@ impl BatchHeader {
         fields.write_u64::<LE>(self.hard_state.term.0)?;
         fields.write_u64::<LE>(self.hard_state.voted_for.map_or(0, |node| node.0))?;
         fields.write_u64::<LE>(self.commit_index.0)?;
-        fields.write_u32::<LE>(u32::from(self.kind == BatchKind::Base))
+        fields.write_u16::<LE>(u16::from(self.kind == BatchKind::Base))?;
+        fields.write_u16::<LE>(self.padding_len)
     }
 
     /// Decodes a header. `None`: the checksum is wrong, or the fields are impossible.
@@ -101,6 +116,7 @@ impl BatchHeader {
         // The checksum is checked last because it takes longest: the search after a bad batch calls this at every eighth byte.
         let is_plausible = header.body_len <= BATCH_BODY_LEN_MAX
             && (header.body_len as usize).is_multiple_of(ALIGNMENT)
+            && usize::from(header.padding_len).is_multiple_of(ALIGNMENT)
             && (header.body_len == 0) == (header.entry_count == 0)
             && (header.body_len == 0 || header.kind == BatchKind::Entries);
         (is_plausible && LE::read_u32(header_crc) == seed.checksum(fields)).then_some(header)
@@ -118,11 +134,12 @@ impl BatchHeader {
                 voted_for: Some(NodeId(fields.read_u64::<LE>()?)).filter(|node| node.0 != 0),
             },
             commit_index: Index(fields.read_u64::<LE>()?),
-            kind: match fields.read_u32::<LE>()? {
+            kind: match fields.read_u16::<LE>()? {
                 0 => BatchKind::Entries,
                 1 => BatchKind::Base,
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             },
+            padding_len: fields.read_u16::<LE>()?,
         })
     }
 }
@@ -159,7 +176,7 @@ pub(crate) fn body_len(entry_bytes: u64) -> u64 {
 pub(crate) fn encode<'a>(out: &mut Vec<u8>, seed: &Seed, fields: &BatchFields, entries: impl Iterator<Item = &'a [u8]>) {
     let entries: Vec<&[u8]> = entries.collect();
     let (entry_count, entries) = (u32::try_from(entries.len()).expect("they fit into a body"), entries.concat());
-    let (header, padding) = header_and_padding(seed, fields, entry_count, &entries);
+    let (header, padding) = header_and_padding(seed, fields, entry_count, &entries, false);
     *out = [&header, &entries[..], padding].concat();
 }
 
@@ -169,9 +186,12 @@ pub(crate) fn header_and_padding(
     fields: &BatchFields,
     entry_count: u32,
     entries: &[u8],
+    is_padded: bool,
 ) -> ([u8; BATCH_HEADER_LEN], &'static [u8]) {
     let padding = &[0; ALIGNMENT][..entries.len().next_multiple_of(ALIGNMENT) - entries.len()];
+    let end = seed.offset + (BATCH_HEADER_LEN + entries.len() + padding.len()) as u64;
     let header = BatchHeader {
+        padding_len: if is_padded { u16::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end).expect("less than a block") } else { 0 },
         body_crc: crc32c::crc32c_append(seed.checksum(entries), padding),
         body_len: u32::try_from(entries.len() + padding.len()).expect("the caller checks it against BATCH_BODY_LEN_MAX"),
         entry_count,
@@ -181,7 +201,7 @@ pub(crate) fn header_and_padding(
         commit_index: fields.commit_index,
         kind: fields.kind,
     };
-    (header.encode(seed), padding)
+    (header.encode(seed), &[0; BLOCK_LEN][..padding.len() + usize::from(header.padding_len)])
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -285,7 +305,7 @@ pub(crate) fn read_batches(bytes: &[u8], cluster_id: ClusterId, segment: Segment
 
 /// Reads the batches from offset `start` on.
 pub(crate) fn read_batches_from(bytes: &[u8], start: usize, cluster_id: ClusterId, segment: SegmentName) -> SegmentBatches {
-    let salt = SegmentHeader::recycled_seed(bytes).map_or(Salt::default(), |seed| seed.salt);
+    let salt = SegmentHeader::salted_seed(bytes).map_or(Salt::default(), |seed| seed.salt);
     let seed = |offset: usize| Seed { cluster_id, segment, offset: offset as u64, salt };
     let header_at = |offset: usize| header_of(bytes, &seed(offset));
     let written_end = written_len(bytes);
@@ -299,15 +319,15 @@ pub(crate) fn read_batches_from(bytes: &[u8], start: usize, cluster_id: ClusterI
             && seed(at).checksum(body) == header.body_crc
         {
             batches.push((at as u64, header));
-            at += BATCH_HEADER_LEN + body.len();
+            at = header.end(at);
             continue;
         }
         // The body of a valid header is skipped, since it may contain something that looks like a batch. Without a valid header every offset is
         // tried.
-        let behind = at + header.map_or(ALIGNMENT, |header| BATCH_HEADER_LEN + header.body_len as usize);
+        let behind = header.map_or(at + ALIGNMENT, |header| header.end(at));
         let next_offset = match header {
             // A torn batch leaves nothing after its own end: any byte there was written after the batch had been synced.
-            Some(_) if !salt.is_recycled() => (behind..written_end).find(|at| bytes[*at] != 0).map(|at| at - at % ALIGNMENT),
+            Some(_) if !salt.is_set() => (behind..written_end).find(|at| bytes[*at] != 0).map(|at| at - at % ALIGNMENT),
             _ => (behind..written_end).step_by(ALIGNMENT).find(|at| header_at(*at).is_some()),
         };
         let damage = match header {
@@ -323,10 +343,10 @@ pub(crate) fn read_batches_from(bytes: &[u8], start: usize, cluster_id: ClusterI
 
 /// The length of a segment without its unused part, which is zeros, or in a recycled one the end mark and old bytes. A missing end mark counts as used.
 pub fn written_len(segment: &[u8]) -> usize {
-    let Some(seed) = SegmentHeader::recycled_seed(segment) else { return nonzero_len(segment) };
+    let Some(seed) = SegmentHeader::salted_seed(segment) else { return nonzero_len(segment) };
     // The search goes on after an end mark: a lost write may have left one in the middle of the log.
     let next_end = |from: &usize| {
-        let end_of = |at: usize| Some(at + BATCH_HEADER_LEN + header_of(segment, &Seed { offset: at as u64, ..seed })?.body_len as usize);
+        let end_of = |at: usize| Some(header_of(segment, &Seed { offset: at as u64, ..seed })?.end(at));
         tagged_offsets(segment, *from, seed.salt).find_map(end_of)
     };
     let end = std::iter::successors(Some(SEGMENT_HEADER_LEN), next_end).fold(0, usize::max).min(segment.len());
@@ -455,7 +475,7 @@ mod tests {
         let (empty, with_entries) = (batch(&fields, &[]), batch(&fields, &[&entry]));
         assert_eq!(with_kind(empty.clone(), 56, 1), Some(BatchKind::Base));
         assert_eq!(with_kind(empty.clone(), 56, 2), None);
-        assert_eq!(with_kind(empty.clone(), 59, 1), None);
+        assert_eq!(with_kind(empty.clone(), 57, 1), None);
         assert_eq!(with_kind(empty, 60, 1), None, "kept for what may come");
         assert_eq!(with_kind(with_entries.clone(), 56, 0), Some(BatchKind::Entries));
         assert_eq!(with_kind(with_entries, 56, 1), None, "a base has no entries");

@@ -1,4 +1,4 @@
-//! Writes the log without the page cache (`O_DIRECT`). Each batch is synced at once and seldom read, so the cache would only cost time and memory.
+//! Writes and reads the log without the page cache (`O_DIRECT`). Each batch is synced at once and seldom read, so the cache would only cost time and memory.
 //! A direct write is not durable by itself: it needs a sync like any other.
 
 use std::fs::{File, OpenOptions};
@@ -7,9 +7,10 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 
-use crate::limits::BLOCK_LEN;
+use crate::limits::{BLOCK_LEN, READ_LEN_MAX};
 use crate::write_buffer::WriteBuffer;
 
 /// Turns writes at the end of a log into writes of whole blocks from aligned memory.
@@ -25,9 +26,7 @@ pub(crate) struct DirectWriter {
 
 impl DirectWriter {
     pub(crate) fn new(file: &File, buffer: WriteBuffer) -> DirectWriter {
-        // The path of the file may name another one by now.
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        DirectWriter { direct: OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok(), buffer, held: 0..0 }
+        DirectWriter { direct: reopen(file, OpenOptions::new().write(true)), buffer, held: 0..0 }
     }
 
     pub(crate) fn into_buffer(self) -> WriteBuffer {
@@ -36,7 +35,7 @@ impl DirectWriter {
 
     /// Writes the parts at `offset`, and zeros up to the end of their last block. Nothing else may have changed `file` since `new`.
     pub(crate) fn write(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        // The first block is written again, with the bytes that it has before `offset`.
+        // Only a log without padding has earlier bytes in the first block. They are written again.
         let start = offset - offset % BLOCK_LEN as u64;
         let before = &mut [0; BLOCK_LEN][..distance(start, offset)];
         let held = std::mem::take(&mut self.held);
@@ -54,6 +53,31 @@ impl DirectWriter {
             written => written,
         }
     }
+}
+
+/// Reads the beginning of `buf` without the page cache, and returns its length; 0 at the end of the file.
+pub(crate) fn read_some(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+    let start = offset - offset % BLOCK_LEN as u64;
+    let skipped = distance(start, offset);
+    let len = (skipped + buf.len()).next_multiple_of(BLOCK_LEN).min(READ_LEN_MAX);
+    let mut memory = vec![0; len + BLOCK_LEN];
+    let aligned = memory.as_ptr().align_offset(BLOCK_LEN);
+    let blocks = &mut memory[aligned..][..len];
+    let direct = reopen(file, OpenOptions::new().read(true)).map(|direct| direct.read_at(blocks, start));
+    let Some(read) = direct.filter(|read| !read.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))) else {
+        // Without direct reads, the next best is to drop the cached pages.
+        let _ = posix_fadvise(file, start.cast_signed(), (len as u64).cast_signed(), PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let wanted = buf.len().min(len - skipped);
+        return file.read_at(&mut buf[..wanted], offset);
+    };
+    let count = read?.saturating_sub(skipped).min(buf.len());
+    buf[..count].copy_from_slice(&blocks[skipped..][..count]);
+    Ok(count)
+}
+
+/// Opens a file again, for direct I/O. Its path may name another one by now.
+fn reopen(file: &File, options: &mut OpenOptions) -> Option<File> {
+    options.custom_flags(libc::O_DIRECT).open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 
 fn distance(from: u64, to: u64) -> usize {

@@ -4,6 +4,10 @@
 use std::fmt::Debug;
 use std::io;
 
+use nix::libc;
+
+use crate::limits::BLOCK_LEN;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncStatus {
     /// The data is on disk.
@@ -48,6 +52,8 @@ pub trait Disk: Debug {
 pub trait File: Debug {
     /// Reads until `buf` is full or the file ends. Returns the number of bytes.
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
+    /// Like `read_at`, but from the disk itself. The page cache may hide damage, or hold bytes that a failed sync has lost.
+    fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
     /// Length in bytes.
     fn size(&self) -> io::Result<u64>;
     /// Writes all of `bytes`. Extends the file if necessary.
@@ -111,6 +117,45 @@ pub(crate) fn read_all(file: &dyn File, len_max: u64, bytes: &mut Vec<u8>) -> io
     let read = file.read_at(0, bytes)?;
     bytes.truncate(read);
     Ok(())
+}
+
+/// Whether an error says that data is lost: the file is gone, or the disk or its file system cannot read it.
+pub(crate) fn is_lost(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+        || matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN | libc::ENODATA))
+}
+
+/// Reads up to `len_max` bytes from the disk itself. Unreadable blocks become zeros, and a missing file is empty: checksums then find all kinds of
+/// damage alike.
+pub(crate) fn salvage(disk: &mut dyn Disk, path: &str, offset: u64, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
+    bytes.clear();
+    match disk.open(path) {
+        Err(error) if is_lost(&error) => Ok(()),
+        file => salvage_file(&*file?, offset, len_max, bytes),
+    }
+}
+
+/// Like `salvage`, for an open file.
+pub(crate) fn salvage_file(file: &dyn File, offset: u64, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
+    bytes.resize(usize::try_from(file.size()?.saturating_sub(offset).min(len_max)).map_err(io::Error::other)?, 0);
+    if file.read_direct(offset, bytes).is_ok() {
+        return Ok(());
+    }
+    let head_len = usize::try_from(offset.next_multiple_of(BLOCK_LEN as u64) - offset).map_err(io::Error::other)?.min(bytes.len());
+    let ((head, rest), mut offset) = (bytes.split_at_mut(head_len), offset);
+    for block in std::iter::once(head).chain(rest.chunks_mut(BLOCK_LEN)) {
+        match file.read_direct(offset, block) {
+            Err(error) if is_lost(&error) => block.fill(0),
+            read => _ = read?,
+        }
+        offset += block.len() as u64;
+    }
+    Ok(())
+}
+
+/// Deletes a file, if it exists.
+pub(crate) fn remove_existing(disk: &mut dyn Disk, path: &str) -> io::Result<()> {
+    disk.remove(path).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Whether a file contains only zeros from `from` on. Stops at the first other byte.

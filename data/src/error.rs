@@ -1,6 +1,6 @@
 //! Errors, grouped by who can do something about them. Each names the file and, if possible, the offset.
 
-use std::io;
+use std::{fmt, io};
 
 use raft::{ClusterId, EntryId, Index};
 
@@ -33,6 +33,8 @@ pub enum IdentityError {
     /// The file is damaged.
     #[error("identity: {damage} at offset {offset}")]
     Corrupt { offset: u64, damage: &'static str },
+    #[error("identity: the file is missing")]
+    Missing,
     /// The file has the format of another version.
     #[error("identity: format version {version} is unknown to this program")]
     Version { version: u32 },
@@ -46,6 +48,13 @@ pub enum IdentityError {
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
+    /// A protected log has lost entries, and is not refilled. Nothing was changed.
+    #[error("{damage}. {missing}")]
+    Lost { damage: String, missing: Missing },
+    #[error("promised: the file and its copy are both damaged, so this node does not know what it has promised")]
+    Promised,
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
     /// Synced data is missing or damaged. Nothing was changed.
     #[error("{segment}: {}", damage.message(*offset))]
     Corrupt {
@@ -66,6 +75,23 @@ pub enum OpenError {
         file: String,
         source: io::Error,
     },
+}
+
+/// The entries that a log has lost.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Missing {
+    pub first: Index,
+    pub floor: EntryId,
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Missing { first, floor } = *self;
+        match floor == EntryId::end_of(floor.term) {
+            true => write!(f, "Positions {} to the end of term {} are missing", first.0, floor.term.0),
+            false => write!(f, "Positions {} to {} are missing", first.min(floor.index).0, floor.index.0),
+        }
+    }
 }
 
 impl From<StoreError> for OpenError {
@@ -107,6 +133,9 @@ pub enum Damage {
         /// The offset of the valid data.
         next_offset: u64,
     },
+    /// Batches are bad or missing in a protected log.
+    #[error("{0}")]
+    Gap(BatchDamage),
     /// A segment without any batch, though a later one proves that it had some.
     #[error("no batch")]
     Empty,
@@ -193,7 +222,7 @@ pub enum StoreError {
         what: &'static str,
         source: io::Error,
     },
-    /// An entry that was read back has a wrong checksum.
+    /// An entry that was read back has a wrong checksum. A protected store stays usable after this one error.
     #[error("{segment}: entry {index} at offset {offset} is damaged")]
     Corrupt { segment: SegmentName, offset: u64, index: Index },
     /// A save is too long for one batch.

@@ -4,17 +4,20 @@
 //! the unsynced changes of names, and either length. After a failed sync the sectors count as clean although the disk never got them, as on real
 //! systems: they stay visible until the next crash, and a later sync does not save them. All randomness comes from the seed passed to `crash`.
 
-mod crash_outcome; // what a crash leaves of unsynced data
+mod crash_outcome;
+mod damage; // what a bad disk does to synced data // what a crash leaves of unsynced data
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
 use fastrand::Rng;
 
 use self::crash_outcome::CrashOutcome;
+pub use self::damage::Rot;
 use crate::disk::{Disk, File, SyncStatus, parent};
+use crate::limits::BLOCK_LEN;
 
 const SECTOR_LEN: usize = 512;
 
@@ -115,6 +118,8 @@ struct Inode {
     dirty: BTreeMap<usize, Sector>,
     /// Written, then dropped by a failed sync, with the old content that is still on disk.
     lost: BTreeMap<usize, Sector>,
+    /// Blocks that cannot be read until they are written again.
+    unreadable: BTreeSet<usize>,
     last_write_offset: u64,
 }
 
@@ -433,6 +438,18 @@ impl NameChange {
 }
 
 impl Inode {
+    /// Exchanges what the page cache and what the disk has of the lost sectors.
+    fn swap_lost(&mut self) {
+        self.lost.iter_mut().for_each(|(sector, other)| std::mem::swap(&mut self.sectors[*sector], other));
+    }
+
+    fn try_read(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        let read = self.read(offset, buf);
+        let overlaps = |start: u64| read > 0 && start < offset + read as u64 && offset < start + BLOCK_LEN as u64;
+        let fails = self.unreadable.iter().any(|block| overlaps((block * BLOCK_LEN) as u64));
+        if fails { Err(io::Error::from_raw_os_error(nix::libc::EIO)) } else { Ok(read) }
+    }
+
     fn read(&self, offset: u64, buf: &mut [u8]) -> usize {
         let (Ok(at), Ok(len)) = (usize::try_from(offset), usize::try_from(self.len)) else { return 0 };
         let count = len.saturating_sub(at).min(buf.len());
@@ -452,6 +469,7 @@ impl Inode {
     fn write(&mut self, offset: u64, bytes: &[u8]) {
         let at = usize::try_from(offset).expect("a fake file fits in memory");
         self.last_write_offset = offset;
+        self.unreadable.retain(|block| !(at / BLOCK_LEN..(at + bytes.len()).div_ceil(BLOCK_LEN)).contains(block));
         self.len = self.len.max(offset + bytes.len() as u64);
         self.sectors.resize(self.sectors.len().max((at + bytes.len()).div_ceil(SECTOR_LEN)), None);
         let mut done = 0;
@@ -647,7 +665,16 @@ impl Disk for FakeDisk {
 
 impl File for FakeFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        Ok(self.disk.state().inode(&self.id)?.read(offset, buf))
+        self.disk.state().inode(&self.id)?.try_read(offset, buf)
+    }
+
+    fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        let mut state = self.disk.state();
+        let inode = state.inode(&self.id)?;
+        inode.swap_lost();
+        let read = inode.try_read(offset, buf);
+        inode.swap_lost();
+        read
     }
 
     fn size(&self) -> io::Result<u64> {

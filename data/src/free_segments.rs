@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, exists};
 use crate::garbage::Garbage;
 use crate::salt::Salt;
 use crate::segment_name::{LOG_DIR, SegmentName};
@@ -58,7 +58,7 @@ impl FreeSegments {
     /// Takes a segment out of the log, durably. Returns false, and changes nothing, if it has an unusual length.
     pub(crate) fn try_add(&mut self, disk: &mut dyn Disk, name: SegmentName) -> io::Result<bool> {
         let path = name.path() + FREE;
-        if disk.open(&name.path())?.size()? != self.segment_len {
+        if !exists(disk, &name.path())? || disk.open(&name.path())?.size()? != self.segment_len {
             return Ok(false);
         }
         disk.rename(&name.path(), &path)?;

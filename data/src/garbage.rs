@@ -20,7 +20,10 @@ pub(crate) struct Garbage {
 impl Garbage {
     /// Removes a file durably from its name. Returns `None` if it was small and is gone.
     pub(crate) fn discard(disk: &mut dyn Disk, path: &str) -> io::Result<Option<Garbage>> {
-        let file = disk.open(path)?;
+        let file = match disk.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
         let len = file.size()?;
         if len <= TRIM_SLICE_LEN {
             disk.remove(path)?;

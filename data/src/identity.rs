@@ -3,7 +3,7 @@
 //! | offset | size | field          | meaning; all integers are little-endian                          |
 //! |-------:|-----:|----------------|--------------------------------------------------------------------|
 //! |      0 |    8 | magic          | `kvraftid`                                                       |
-//! |      8 |    4 | format version | 1                                                                |
+//! |      8 |    4 | format version | 1, or 2 if the directory is protected: see `promised`            |
 //! |     12 |   16 | cluster_id     |                                                                    |
 //! |     28 |    8 | node           | this node's id                                                   |
 //! |     36 |   16 | disk_id        | drawn by `init`                                                  |
@@ -12,7 +12,7 @@
 //! |  end-4 |    4 | crc            | CRC-32C of everything before it                                  |
 //!
 //! The file is written as `identity.tmp`, synced and renamed, and the directory is synced. So a crash leaves the whole file or none, and perhaps
-//! `identity.tmp`.
+//! `identity.tmp`. A protected directory has the same bytes in `identity.copy`, and either file is enough.
 
 use std::io::{self, Write};
 
@@ -21,15 +21,18 @@ use crc32c::crc32c;
 use raft::{ClusterId, DiskId, NodeId};
 use sha2::{Digest, Sha256};
 
-use crate::disk::{Disk, exists, read_all};
+use crate::disk::{Disk, create_anew, exists, never_retried, salvage};
 use crate::error::{IdentityError, InitError};
 use crate::limits::IDENTITY_LEN_MAX;
 
 pub(crate) const IDENTITY: &str = "identity";
+pub(crate) const IDENTITY_COPY: &str = "identity.copy";
 pub(crate) const IDENTITY_TMP: &str = "identity.tmp";
 pub(crate) const NEW_IDENTITY: &str = "identity.new";
 const MAGIC: &[u8; 8] = b"kvraftid";
 const FORMAT_VERSION: u32 = 1;
+/// Older programs refuse it. They would take padded batches for a torn write, and would not update `promised`.
+const PROTECTED_VERSION: u32 = 2;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
@@ -71,14 +74,44 @@ pub fn read_identity(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityEr
     if exists(disk, NEW_IDENTITY)? {
         return Err(IdentityError::Unfinished);
     }
-    let file = match disk.open(IDENTITY) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
-    let mut bytes = Vec::new();
-    read_all(&*file, IDENTITY_LEN_MAX as u64, &mut bytes)?;
-    Identity::decode(&bytes).map(Some)
+    match read(disk)? {
+        None if exists(disk, crate::promised::PROMISED[0])? => Err(IdentityError::Missing),
+        found => Ok(found.map(|(identity, _)| identity)),
+    }
+}
+
+/// Whether the files `promised` count.
+pub(crate) fn is_protected(disk: &mut dyn Disk) -> Result<bool, IdentityError> {
+    Ok(read(disk)?.is_some_and(|(_, version)| version == PROTECTED_VERSION))
+}
+
+/// The identity and its format version, from the first intact file.
+fn read(disk: &mut dyn Disk) -> Result<Option<(Identity, u32)>, IdentityError> {
+    let (mut bytes, mut damage) = (Vec::new(), None);
+    for path in [IDENTITY, IDENTITY_COPY] {
+        salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
+        match Identity::decode(&bytes) {
+            Err(_) if bytes.is_empty() && matches!(exists(disk, path), Ok(false)) => {}
+            Err(error @ IdentityError::Corrupt { .. }) => damage = damage.or(Some(error)),
+            decoded => return Ok(Some((decoded?, LE::read_u32(&bytes[MAGIC.len()..])))),
+        }
+    }
+    damage.map_or(Ok(None), Err)
+}
+
+/// The files that differ from those of a protected directory.
+pub(crate) fn bad_copies(disk: &mut dyn Disk, identity: &Identity) -> io::Result<Vec<&'static str>> {
+    let (mut bytes, mut bad) = (Vec::new(), Vec::new());
+    for path in [IDENTITY, IDENTITY_COPY] {
+        salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
+        bad.extend((bytes != identity.encode(PROTECTED_VERSION)).then_some(path));
+    }
+    Ok(bad)
+}
+
+/// Writes one file of a protected directory. If the disk is full, it is unchanged.
+pub(crate) fn write_copy(disk: &mut dyn Disk, path: &str, identity: &Identity) -> io::Result<()> {
+    write_atomically(disk, path, &identity.encode(PROTECTED_VERSION))
 }
 
 /// Replaces the identity of a directory, atomically. Its log must be one that the new member could have.
@@ -88,34 +121,30 @@ pub fn replace_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), 
 
 /// Writes the identity atomically.
 pub(crate) fn write_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
-    let io = |file: &str| {
-        let file = file.to_owned();
-        move |source| InitError::Io { file, source }
-    };
-    match disk.remove(IDENTITY_TMP) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io(IDENTITY_TMP)(error)),
-        _ => {}
-    }
-    let file = disk.create(IDENTITY_TMP).map_err(io(IDENTITY_TMP))?;
-    file.write_at(0, &identity.encode()).map_err(io(IDENTITY_TMP))?;
-    file.sync().map_err(io(IDENTITY_TMP))?;
-    disk.rename(IDENTITY_TMP, IDENTITY).map_err(io(IDENTITY))?;
-    disk.sync_dir("").map_err(io("."))
+    write_atomically(disk, IDENTITY, &identity.encode(FORMAT_VERSION)).map_err(|source| InitError::Io { file: IDENTITY.to_owned(), source })
+}
+
+fn write_atomically(disk: &mut dyn Disk, path: &str, bytes: &[u8]) -> io::Result<()> {
+    let file = create_anew(disk, IDENTITY_TMP)?;
+    file.write_at(0, bytes)?;
+    file.sync()?;
+    disk.rename(IDENTITY_TMP, path)?;
+    disk.sync_dir("").map_err(never_retried)
 }
 
 impl Identity {
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, version: u32) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.write(&mut bytes).expect("memory takes all bytes");
+        self.write(version, &mut bytes).expect("memory takes all bytes");
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         assert!(bytes.len() <= IDENTITY_LEN_MAX, "an identity of {} bytes", bytes.len());
         bytes
     }
 
-    fn write(&self, out: &mut Vec<u8>) -> io::Result<()> {
+    fn write(&self, version: u32, out: &mut Vec<u8>) -> io::Result<()> {
         out.write_all(MAGIC)?;
-        out.write_u32::<LE>(FORMAT_VERSION)?;
+        out.write_u32::<LE>(version)?;
         out.write_u128::<LE>(self.cluster_id.0)?;
         out.write_u64::<LE>(self.node.0)?;
         out.write_u128::<LE>(self.disk_id.0)?;
@@ -139,7 +168,7 @@ impl Identity {
             return Err(corrupt(covered.len(), "bad checksum"));
         }
         let version = fields.read_u32::<LE>().map_err(|_| corrupt(MAGIC.len(), "the file ends"))?;
-        if version != FORMAT_VERSION {
+        if ![FORMAT_VERSION, PROTECTED_VERSION].contains(&version) {
             return Err(IdentityError::Version { version });
         }
         match Identity::read(&mut fields) {
@@ -201,7 +230,7 @@ mod tests {
              00 00 02 00 6e 31 07 00 68 31 3a 37 32 31 37 02 \
              00 00 00 00 00 00 00 02 00 6e 32 07 00 68 32 3a \
              37 32 31 37 4c 89 da 1f");
-        assert_eq!(identity().encode(), bytes);
+        assert_eq!(identity().encode(FORMAT_VERSION), bytes);
         assert_eq!(Identity::decode(&bytes).expect("the literal is whole"), identity());
     }
 
@@ -227,7 +256,7 @@ mod tests {
 
     #[test]
     fn changed_missing_and_extra_bytes_are_detected() {
-        let whole = identity().encode();
+        let whole = identity().encode(FORMAT_VERSION);
         for offset in 0..whole.len() {
             for pattern in [0x01, 0x80, 0xff] {
                 let mut bytes = whole.clone();
@@ -243,11 +272,11 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_not_reported_as_damage() {
-        let mut bytes = identity().encode();
+        let mut bytes = identity().encode(FORMAT_VERSION);
         bytes.truncate(bytes.len() - 4);
-        bytes[8] = 2;
+        bytes[8] = 3;
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
-        assert!(matches!(Identity::decode(&bytes), Err(IdentityError::Version { version: 2 })));
+        assert!(matches!(Identity::decode(&bytes), Err(IdentityError::Version { version: 3 })));
     }
 }

@@ -5,19 +5,23 @@ use std::io;
 use raft::{ClusterId, EntryHeader, Index};
 
 use crate::batch::{self, BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from};
-use crate::disk::{Disk, nonzero_len, read_all};
+use crate::disk::{Disk, nonzero_len, salvage};
 use crate::error::{BatchDamage, Damage, IdentityError, Inconsistency, OpenError};
-use crate::identity::{Identity, read_identity};
+use crate::identity::{Identity, bad_copies, is_protected, read_identity};
 use crate::limits::SEGMENT_LEN_MAX;
+use crate::promised::{PROMISED, Promised};
 use crate::segment::{HeaderError, SEGMENT_HEADER_LEN, SegmentHeader};
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};
-use crate::snapshots::load;
+use crate::snapshots::{DAMAGED, load};
 
 /// A finding. They come in the order of their place.
 #[derive(Debug)]
 pub enum Record<'a> {
     Identity(&'a Identity),
+    Promised(&'a Promised),
+    /// One of the files that a protected directory has twice is damaged.
+    BadCopy(&'static str),
     /// The identity is missing (`None`) or unreadable.
     NoIdentity(Option<IdentityError>),
     Snapshot {
@@ -64,6 +68,8 @@ pub enum SnapshotState {
     Newest(SnapshotMeta),
     /// Replaced by a newer one, or unfinished. The node deletes it.
     Leftover,
+    /// Damaged, and kept until the node has its entries again.
+    SetAside,
 }
 
 /// What `inspect` may find wrong.
@@ -87,11 +93,12 @@ pub enum Bad {
 /// Passes everything in a data directory to `see`. Fails only if the log's directory cannot be listed.
 pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
     let identity = read_identity(disk);
-    let mut cluster_id = None;
+    let (mut cluster_id, mut promised) = (None, None);
     match &identity {
         Ok(Some(identity)) => {
             cluster_id = Some(identity.cluster_id);
             see(Record::Identity(identity));
+            promised = copies(disk, identity, see)?;
         }
         Ok(None) => see(Record::NoIdentity(None)),
         Err(IdentityError::Unfinished) => {
@@ -110,7 +117,12 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
     let mut expected = SegmentName::FIRST;
     for name in names {
         let mut bytes = Vec::new();
-        let read = disk.open(&name.path()).and_then(|file| read_all(&*file, SEGMENT_LEN_MAX, &mut bytes));
+        let read = salvage(disk, &name.path(), 0, SEGMENT_LEN_MAX + 1, &mut bytes);
+        if let Some(Promised { segment: last, .. }) = promised.as_ref().filter(|promised| promised.segment.name < name) {
+            let header = SegmentHeader::decode(&bytes, last.cluster_id, name).ok();
+            see(Record::Segment { name, file_len: bytes.len() as u64, header });
+            continue; // unused
+        }
         // The first segments are deleted once a snapshot covers their entries, or if they never had any.
         let is_first = expected == SegmentName::FIRST;
         let may_be_first =
@@ -128,6 +140,17 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
         segment(name, &bytes, cluster_id, see);
     }
     Ok(())
+}
+
+/// Checks the small files of a protected directory.
+fn copies(disk: &mut dyn Disk, identity: &Identity, see: &mut impl FnMut(Record<'_>)) -> io::Result<Option<Promised>> {
+    if !is_protected(disk).map_err(io::Error::other)? {
+        return Ok(None);
+    }
+    let copies = Promised::read_copies(disk, identity)?;
+    let bad = PROMISED.into_iter().zip(&copies).filter(|(_, copy)| copy.is_none()).map(|(path, _)| path);
+    bad_copies(disk, identity)?.into_iter().chain(bad).for_each(|path| see(Record::BadCopy(path)));
+    Ok(copies.into_iter().flatten().max_by_key(|copy| copy.sequence).inspect(|promised| see(Record::Promised(promised))))
 }
 
 fn begins_with_first_entry(segment: &[u8], cluster_id: ClusterId, name: SegmentName) -> bool {
@@ -159,6 +182,7 @@ fn snapshots(disk: &mut dyn Disk, cluster_id: Option<ClusterId>, see: &mut impl 
                     see(Record::BadSnapshot(&error));
                 }
             }
+            _ if name.contains(DAMAGED) => see(Record::Snapshot { file: &file, file_len, state: SnapshotState::SetAside }),
             _ => see(Record::Snapshot { file: &file, file_len, state: SnapshotState::Leftover }),
         }
     }

@@ -4,8 +4,9 @@
 //! already. This crate knows nothing of elections or keys. It has no thread, and its only clock measures syncs. All I/O goes through the small
 //! [`Disk`] trait, which [`fake::FakeDisk`] simulates with its faults.
 //!
-//! After a crash the log has every batch whose sync had returned, and the next one as a whole or not at all. Damage before the last batch is reported
-//! ([`OpenError::Corrupt`]), never cut off. After a failed write or sync every call on the [`Store`] fails: the process must stop, and its next start
+//! After a crash the log has every batch whose sync had returned, and the next one as a whole or not at all. Damage before the last batch is never
+//! cut off: a protected store ([`Store::protect`]) skips it or asks for a refill, any other reports it ([`OpenError::Corrupt`]).
+//! After a failed write or sync every call on the [`Store`] fails: the process must stop, and its next start
 //! makes the end of the log durable before raft sees it. The module docs of `recovery` give the reasons, and the one remaining risk.
 //!
 //! A snapshot is a file that gets its name only when it is complete and synced. Its content is up to the caller. The log can be compacted only up to
@@ -41,6 +42,7 @@
 mod identity; // the identity of a node
 mod init; // initialising a data directory
 mod lock; // one process per directory
+mod promised; // what must outlive the log
 mod replacement; // replacing everything in it
 
 mod batch; // what one save writes
@@ -49,6 +51,7 @@ mod free_segments; // files that wait to be recycled
 mod garbage; // deleting large files in slices
 mod recovery; // opening a log after a crash
 mod salt; // tells new batches from old bytes
+mod scrub; // finds damage while the node runs
 mod segment; // a file of batches
 mod segment_name; // names of segments
 mod spare; // the next segment, prepared in advance
@@ -72,13 +75,14 @@ mod write_buffer; // the memory of direct writes
 
 pub use batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
 pub use disk::{Disk, File, SyncStatus};
-pub use error::{BatchDamage, Damage, IdentityError, Inconsistency, InitError, OpenError, StoreError};
+pub use error::{BatchDamage, Damage, IdentityError, Inconsistency, InitError, Missing, OpenError, StoreError};
 pub use fake::{FakeDisk, FakeError};
 pub use free_segments::Recycling;
 pub use identity::{Identity, InitialMember, cluster_id, read_identity, replace_identity};
 pub use init::{init, init_empty};
 pub use inspect::{Bad, Record, SnapshotState, inspect};
 pub use lock::{LockError, LockGuard, lock};
+pub use promised::{Promised, Roster};
 pub use real::RealDisk;
 pub use recovery::{Recovered, verify};
 pub use replacement::{finish_replacement, replace};
@@ -86,4 +90,4 @@ pub use salt::Salt;
 pub use segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 pub use segment_name::SegmentName;
 pub use snapshot::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta, snapshot_path};
-pub use store::{Options, SaveStatus, Store};
+pub use store::{Notice, Options, SaveStatus, Store};

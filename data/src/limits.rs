@@ -5,6 +5,8 @@
 pub const BATCH_BODY_LEN_MAX: u32 = 32 << 20;
 /// Smallest segment, in bytes, for tests with tiny logs.
 pub const SEGMENT_LEN_MIN: u64 = 4 << 10;
+/// Smallest segment of a protected log, in bytes. Each batch takes a block, and each new segment some syncs.
+pub const PROTECTED_SEGMENT_LEN_MIN: u64 = 64 << 10;
 /// Largest segment, in bytes. It must hold the largest batch, and recovery reads a whole segment into memory.
 pub const SEGMENT_LEN_MAX: u64 = 64 << 20;
 const _: () = assert!(BATCH_BODY_LEN_MAX as u64 + (64 << 10) < SEGMENT_LEN_MAX, "the longest batch fits in a segment");
@@ -38,6 +40,10 @@ pub const HUGE_PAGE_LEN: usize = 2 << 20;
 pub const STARTS_MAX: usize = 31;
 /// Largest identity file, in bytes: more than 32 members with names of 64 and addresses of 270 bytes need.
 pub const IDENTITY_LEN_MAX: usize = 64 << 10;
+/// Largest file `promised`, in bytes: twice what 32 members with the longest names and addresses need.
+pub const PROMISED_LEN_MAX: u64 = 64 << 10;
+/// Bytes that the scrub reads at once: about a millisecond on an ordinary disk.
+pub const SCRUB_SLICE_LEN: u64 = 256 << 10;
 /// Highest sequence number of a segment, so that the place of an entry fits into 16 bytes. With segments of 4 KiB this is 16 TiB of log.
 pub const SEQUENCE_MAX: u64 = u32::MAX as u64;
 /// Bytes of adjacent entries that one call reads at most.

@@ -45,8 +45,9 @@ pub fn lock(dir: &Path) -> Result<LockGuard, LockError> {
         }
         // The owner has ended between the two calls.
     }
-    file.set_len(0)?;
-    file.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0)?;
+    // A node must start on a full disk, too.
+    let pid = format!("{}\n", std::process::id());
+    let _ = file.write_all_at(pid.as_bytes(), 0).and_then(|()| file.set_len(pid.len() as u64));
     Ok(LockGuard { _file: file })
 }
 

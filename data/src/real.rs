@@ -15,10 +15,11 @@ use nix::libc;
 use nix::sys::statfs::statfs;
 use nix::sys::statvfs::statvfs;
 
-use crate::direct::DirectWriter;
+use crate::direct::{self, DirectWriter};
 use crate::disk::{Disk, File, write_zeros};
-use crate::identity::IDENTITY;
+use crate::identity::{IDENTITY, IDENTITY_COPY};
 use crate::lock::LOCK;
+use crate::promised::PROMISED;
 use crate::segment_name::LOG_DIR;
 use crate::snapshot::SNAPSHOT_DIR;
 use crate::starts::STARTS;
@@ -79,7 +80,7 @@ impl RealDisk {
 
     /// Removes the permissions of other users that an older version has left. Returns whether there were any.
     pub fn restrict(&self) -> io::Result<bool> {
-        const OURS: [&str; 5] = [IDENTITY, LOCK, LOG_DIR, SNAPSHOT_DIR, STARTS];
+        const OURS: [&str; 8] = [IDENTITY, IDENTITY_COPY, PROMISED[0], PROMISED[1], LOCK, LOG_DIR, SNAPSHOT_DIR, STARTS];
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             names.push(entry?.file_name());
@@ -186,6 +187,23 @@ struct RealFile {
 }
 
 impl RealFile {
+    /// Reads until `buf` is full or the file ends.
+    fn fill(&self, offset: u64, buf: &mut [u8], read_some: fn(&fs::File, u64, &mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
+        let mut read = 0;
+        while read < buf.len() {
+            if let Some(callback) = self.shared.on_read.borrow().as_ref().and_then(Weak::upgrade) {
+                callback();
+            }
+            match read_some(&self.file, offset + read as u64, &mut buf[read..]) {
+                Ok(0) => break,
+                Ok(count) => read += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(read)
+    }
+
     fn new_writer(&self) -> DirectWriter {
         DirectWriter::new(&self.file, self.shared.free_buffer.take())
     }
@@ -201,19 +219,11 @@ impl Drop for RealFile {
 
 impl File for RealFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        if let Some(callback) = self.shared.on_read.borrow().as_ref().and_then(Weak::upgrade) {
-            callback();
-        }
-        let mut read = 0;
-        while read < buf.len() {
-            match self.file.read_at(&mut buf[read..], offset + read as u64) {
-                Ok(0) => break,
-                Ok(count) => read += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(read)
+        self.fill(offset, buf, |file, offset, buf| file.read_at(buf, offset))
+    }
+
+    fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.fill(offset, buf, direct::read_some)
     }
 
     fn size(&self) -> io::Result<u64> {

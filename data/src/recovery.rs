@@ -28,7 +28,9 @@
 //! log begins after the snapshot's end, entries are missing: damage. Only the header of the snapshot is read here. Its chunks are verified while they
 //! are loaded, before raft starts.
 //!
-//! A later version could repair damage from peers: `BatchDamage::Body` keeps the header, which tells which entries are lost.
+//! **A protected log** knows how far it reached, and survives damage: see `protected`. The rules for bad batches above are those of the other logs.
+
+mod protected;
 
 use std::collections::VecDeque;
 use std::io;
@@ -42,6 +44,7 @@ use crate::free_segments::{FreeSegments, without_suffix};
 use crate::garbage::TEMPORARY;
 use crate::identity::Identity;
 use crate::limits::{SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
+use crate::promised::Promised;
 use crate::replacement::NEW;
 use crate::salt::Salt;
 use crate::segment::{HeaderError, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
@@ -49,6 +52,9 @@ use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 use crate::snapshots::{self, SnapshotFiles, Snapshots};
 use crate::spare::Spare;
+use crate::store::{Notice, Repairs};
+
+pub(crate) use protected::recover as recover_protected;
 
 /// What raft starts from.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,10 +97,15 @@ pub(crate) struct Recovery {
     /// Whether the newest snapshot, if there is one, ends in this log. Otherwise it must be installed.
     pub(crate) holds_snapshot: bool,
     pub(crate) coverage: CoverageMarks,
+    pub(crate) promised: Option<Promised>,
+    pub(crate) repairs: Repairs,
 }
 
-/// Reads the log like an opening store, but changes nothing. Returns what `kvnode run` would start from, or its error.
+/// Reads the log like an opening store, but changes nothing. Returns what `kvnode run` would start from. Fails if entries are missing.
 pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, OpenError> {
+    if let Some(promised) = Promised::read(disk, identity)? {
+        return protected::verify(disk, &promised);
+    }
     let Survey { log, found, holds_snapshot, .. } = survey(disk, identity.cluster_id)?;
     open_spare(disk, identity.cluster_id, log.last.name.next(), 0)?;
     let (recovered, _) = log.replay.into_recovered(found.newest);
@@ -117,7 +128,9 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u
     }
 
     let mut coverage = CoverageMarks::default();
-    if torn.is_some() {
+    let mut repairs = Repairs::default();
+    if let Some(torn) = &torn {
+        repairs.notices.push(Notice::TailCut { segment: torn.name, offset: torn.from });
         coverage.mark("a torn batch is truncated at start");
     }
     found.mark(&mut coverage);
@@ -143,7 +156,21 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u
     let sealed = replay.sealed;
     let (recovered, places) = replay.into_recovered(newest);
     let current = Segment { name, size, salt, file };
-    Ok(Recovery { recovered, places, sealed, oldest, current, used, spare, free, snapshots, holds_snapshot, coverage })
+    Ok(Recovery {
+        recovered,
+        places,
+        sealed,
+        oldest,
+        current,
+        used,
+        spare,
+        free,
+        snapshots,
+        holds_snapshot,
+        coverage,
+        promised: None,
+        repairs,
+    })
 }
 
 /// Deletes the remains of segments that were being freed, and those of an interrupted replacement.
@@ -233,14 +260,20 @@ fn survey_log(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<LogSurvey, O
     Ok(LogSurvey { replay, oldest, last, torn })
 }
 
-/// The first segment, and all segments in order. Fails if one is missing.
-fn segments(disk: &mut dyn Disk) -> Result<(SegmentName, Vec<SegmentName>), OpenError> {
+/// All segments, in order.
+fn list_segments(disk: &mut dyn Disk) -> Result<Vec<SegmentName>, OpenError> {
     let names = match disk.list(LOG_DIR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other.map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?,
     };
     let mut names: Vec<SegmentName> = names.iter().filter_map(|name| SegmentName::parse(name)).collect();
     names.sort_unstable();
+    Ok(names)
+}
+
+/// The first segment, and all segments in order. Fails if one is missing.
+fn segments(disk: &mut dyn Disk) -> Result<(SegmentName, Vec<SegmentName>), OpenError> {
+    let names = list_segments(disk)?;
     let Some(oldest) = names.first().copied() else { return Err(corrupt(SegmentName::FIRST, 0, Damage::Missing)) };
     match names.windows(2).find(|pair| pair[0].next() != pair[1]) {
         Some(gap) => Err(corrupt(gap[0].next(), 0, Damage::Missing)),
@@ -274,7 +307,7 @@ fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName], by
 /// Whether no batch was started in this segment.
 fn is_unused(file: &dyn File, bytes: &mut Vec<u8>) -> io::Result<bool> {
     read_all(file, SEGMENT_LEN_MIN, bytes)?;
-    if SegmentHeader::recycled_seed(bytes).is_none() {
+    if SegmentHeader::salted_seed(bytes).is_none() {
         return is_zero_from(file, SEGMENT_HEADER_LEN as u64);
     }
     // The beginning usually shows that a segment is used. Only all of it can show that it is not.
@@ -488,7 +521,7 @@ fn io_error(segment: SegmentName) -> impl Fn(io::Error) -> OpenError {
 }
 
 fn batch_bytes<'a>(segment: &'a [u8], offset: u64, header: &BatchHeader) -> &'a [u8] {
-    &segment[to_usize(offset)..][..to_usize(header.batch_len())]
+    &segment[to_usize(offset)..][..batch::BATCH_HEADER_LEN + header.body_len as usize]
 }
 
 /// For offsets and lengths within data in memory.

@@ -12,13 +12,15 @@ use std::io;
 
 use raft::HardState;
 
-use crate::disk::{Disk, File, exists};
+use crate::disk::{Disk, File, exists, remove_existing};
 use crate::error::InitError;
 use crate::free_segments::without_suffix;
-use crate::identity::{IDENTITY, IDENTITY_TMP, Identity, NEW_IDENTITY};
+use crate::identity::{IDENTITY, IDENTITY_COPY, IDENTITY_TMP, Identity, NEW_IDENTITY};
 use crate::init::{init_after, io_error, remove_leftovers};
+use crate::promised::PROMISED;
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotEncoder, SnapshotMeta, parse_snapshot_name, snapshot_path};
+use crate::snapshots::DAMAGED;
 use crate::starts::STARTS;
 
 /// Suffix of the new files.
@@ -62,12 +64,14 @@ pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
     if exists(disk, IDENTITY)? {
         for dir in [LOG_DIR, SNAPSHOT_DIR] {
             for name in disk.list(dir)? {
-                if SegmentName::parse(without_suffix(&name)).is_some() || parse_snapshot_name(&name).is_some() {
+                if SegmentName::parse(without_suffix(&name)).is_some() || parse_snapshot_name(&name).is_some() || name.contains(DAMAGED) {
                     disk.remove(&format!("{dir}/{name}"))?;
                 }
             }
             disk.sync_dir(dir)?;
         }
+        [IDENTITY_COPY, PROMISED[0], PROMISED[1]].into_iter().try_for_each(|path| remove_existing(disk, path))?;
+        disk.sync_dir("")?;
         disk.remove(IDENTITY)?;
         disk.sync_dir("")?;
     }

@@ -1,7 +1,7 @@
-//! A segment of the log, `log/` + its sequence number as 16 hexadecimal digits + `.seg`: a header, then batches, then zeros. A *recycled*
-//! segment has an end mark after its batches, and then the old bytes of its file.
+//! A segment of the log, `log/` + its sequence number as 16 hexadecimal digits + `.seg`: a header, then batches, then zeros. A segment with a
+//! salt has an end mark after its batches, and then the old bytes of its file.
 //!
-//! The header is described in `header`; the magic is `kvraftsg`, the format version 1, or 2 if it is recycled. Its numbers:
+//! The header is described in `header`; the magic is `kvraftsg`, the format version 1, or 2 if it has a salt. Its numbers:
 //!
 //! | offset | size | field    | meaning                                                   |
 //! |-------:|-----:|----------|-----------------------------------------------------------|
@@ -25,11 +25,17 @@
 //! them; rename it over the empty file of the next segment, and sync the directory; create the file after it as above. The end mark is the salt. Each batch
 //! overwrites it, and has a new one after it unless the segment is full. A recycled segment is never extended: an empty file replaces it.
 //!
+//! A protected log *begins* a prepared segment: it writes the first block again, with a new salt and a batch without entries, syncs it, and names the
+//! segment in `promised`. That batch says where the log ended before, so the loss of the previous segment's last batches is noticed.
+//!
 //! Zeros after the size in the header are ignored: some file systems leave them after a power cut.
 
 use crc32c::crc32c;
+use std::io;
+
 use raft::ClusterId;
 
+use crate::batch::{self, BatchFields};
 use crate::checksum::Seed;
 use crate::disk::{File, nonzero_len};
 use crate::error::Damage;
@@ -41,7 +47,7 @@ use crate::segment_name::SegmentName;
 pub const SEGMENT_HEADER_LEN: usize = FILE_HEADER_LEN;
 const MAGIC: &[u8; 8] = b"kvraftsg";
 const ZEROED_VERSION: u32 = 1;
-const RECYCLED_VERSION: u32 = 2;
+const SALTED_VERSION: u32 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
@@ -70,11 +76,11 @@ impl SegmentHeader {
         [&self.encode(), self.salt.end_mark(self.size)].concat()
     }
 
-    /// The seed of the first batch, if the file begins with the header of a recycled segment.
-    pub(crate) fn recycled_seed(file: &[u8]) -> Option<Seed> {
+    /// The seed of the first batch, if the file begins with the header of a salted segment.
+    pub(crate) fn salted_seed(file: &[u8]) -> Option<Seed> {
         let FileHeader { version, cluster_id, numbers: [sequence, _, salt, _] } = FileHeader::decode(file.first_chunk()?, MAGIC)?;
         let seed = Seed { cluster_id, segment: SegmentName(sequence), offset: SEGMENT_HEADER_LEN as u64, salt: Salt::new(salt) };
-        (version == RECYCLED_VERSION).then_some(seed)
+        (version == SALTED_VERSION).then_some(seed)
     }
 
     /// The cluster of a segment, if its header is valid.
@@ -98,7 +104,7 @@ impl SegmentHeader {
         let Some(header) = head.first_chunk().and_then(|head| FileHeader::decode(head, MAGIC)) else {
             return damaged(Damage::SegmentHeader);
         };
-        if ![ZEROED_VERSION, RECYCLED_VERSION].contains(&header.version) {
+        if ![ZEROED_VERSION, SALTED_VERSION].contains(&header.version) {
             return Err(HeaderError::Version(header.version));
         }
         if header.cluster_id != cluster_id {
@@ -120,7 +126,7 @@ impl SegmentHeader {
 }
 
 fn version(salt: Salt) -> u32 {
-    if salt.is_recycled() { RECYCLED_VERSION } else { ZEROED_VERSION }
+    if salt.is_set() { SALTED_VERSION } else { ZEROED_VERSION }
 }
 
 #[derive(Debug)]
@@ -129,6 +135,21 @@ pub(crate) struct Segment {
     pub(crate) size: u64,
     pub(crate) salt: Salt,
     pub(crate) file: Box<dyn File>,
+}
+
+impl Segment {
+    pub(crate) fn header(&self, cluster_id: ClusterId) -> SegmentHeader {
+        SegmentHeader { cluster_id, name: self.name, size: self.size, salt: self.salt }
+    }
+
+    /// Writes and syncs the first block of a protected segment.
+    pub(crate) fn begin(&mut self, cluster_id: ClusterId, secret: u64, fields: &BatchFields) -> io::Result<()> {
+        self.salt = self.salt.renewed(secret);
+        let seed = Seed { cluster_id, segment: self.name, offset: SEGMENT_HEADER_LEN as u64, salt: self.salt };
+        let (batch, padding) = batch::header_and_padding(&seed, fields, 0, &[], true);
+        self.file.write_tail(0, &[&self.header(cluster_id).encode(), &batch, padding, self.salt.end_mark(self.size)])?;
+        self.file.sync()
+    }
 }
 
 /// Where an entry is on disk. It has only 16 bytes, because there is one for each entry of the log.

@@ -11,7 +11,7 @@ use std::io;
 
 use raft::{ClusterId, CoverageMarks, EntryId, TERM_AND_INDEX_LIMIT};
 
-use crate::disk::{Disk, File, create_anew};
+use crate::disk::{Disk, File, create_anew, is_lost};
 use crate::error::{OpenError, StoreError};
 use crate::garbage::{Garbage, TEMPORARY};
 use crate::limits::{SNAPSHOT_READ_LEN, SNAPSHOT_SYNC_LEN};
@@ -21,6 +21,8 @@ use crate::snapshot::{
     decode_header, parse_snapshot_name, snapshot_path,
 };
 
+/// Suffix of a damaged snapshot that is set aside.
+pub(crate) const DAMAGED: &str = ".damaged";
 /// The file of a snapshot that is being received.
 const INCOMING: &str = "snapshot/incoming.tmp";
 
@@ -37,6 +39,8 @@ pub(crate) struct Snapshots {
     /// The complete snapshot that was read last.
     reader: Option<(SnapshotInfo, Box<dyn File>)>,
     no_space: bool,
+    /// The newest one is damaged.
+    pub(crate) is_damaged: bool,
     /// Files that were aborted or overwritten, and are not freed yet.
     pub(crate) garbage: Vec<Garbage>,
 }
@@ -85,12 +89,38 @@ impl SnapshotFiles {
 
 /// Lists the directory, and reads the header of the newest snapshot.
 pub(crate) fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<SnapshotFiles, OpenError> {
-    let names = match disk.list(SNAPSHOT_DIR) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok(SnapshotFiles { newest: None, leftovers: Vec::new(), has_dir: false });
+    let names = list(disk)?;
+    choose(disk, cluster_id, names)
+}
+
+/// Like `survey`, but reads whole snapshots, and passes over the damaged ones. Returns those, too, newest first.
+pub(crate) fn survey_intact(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<(SnapshotFiles, Vec<(EntryId, OpenError)>), OpenError> {
+    let (mut names, mut damaged) = (list(disk)?, Vec::new());
+    while let Some(names) = &mut names
+        && let Some(last) = names.iter().filter_map(|name| parse_snapshot_name(name)).max()
+        && let Err(error) = load(disk, cluster_id, last, |_, _| {})
+    {
+        match &error {
+            OpenError::Snapshot { damage, .. } if !matches!(damage.what, SnapshotFault::Version(_)) => {}
+            OpenError::Io { source, .. } if is_lost(source) => {}
+            _ => return Err(error),
         }
-        other => other.map_err(open_error(SNAPSHOT_DIR))?,
-    };
+        names.retain(|name| parse_snapshot_name(name) != Some(last));
+        damaged.push((last, error));
+    }
+    Ok((choose(disk, cluster_id, names)?, damaged))
+}
+
+/// `None`: there is no directory yet.
+fn list(disk: &mut dyn Disk) -> Result<Option<Vec<String>>, OpenError> {
+    match disk.list(SNAPSHOT_DIR) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        names => names.map(Some).map_err(open_error(SNAPSHOT_DIR)),
+    }
+}
+
+fn choose(disk: &mut dyn Disk, cluster_id: ClusterId, names: Option<Vec<String>>) -> Result<SnapshotFiles, OpenError> {
+    let Some(names) = names else { return Ok(SnapshotFiles { newest: None, leftovers: Vec::new(), has_dir: false }) };
     let newest = names.iter().filter_map(|name| parse_snapshot_name(name)).max();
     let is_leftover = |name: &str| match name.strip_suffix(TEMPORARY).or(name.strip_suffix(NEW)) {
         Some(whole) => parse_snapshot_name(whole).is_some() || INCOMING.ends_with(&format!("/{name}")),
@@ -146,6 +176,7 @@ impl Snapshots {
             incoming: None,
             reader: None,
             no_space: false,
+            is_damaged: false,
             garbage: Vec::new(),
         })
     }
@@ -295,7 +326,7 @@ impl Snapshots {
                     return Ok(None);
                 }
                 let file = disk.open(&path).map_err(store_error(&path, "open"))?;
-                let len = file.size().map_err(store_error(&path, "read"))?;
+                let len = newest.map_or_else(|| file.size(), |newest| Ok(newest.len)).map_err(store_error(&path, "read"))?;
                 (SnapshotInfo { meta: SnapshotMeta { last, time_ms: 0 }, len }, file)
             }
         };
@@ -306,6 +337,9 @@ impl Snapshots {
             out.resize(at + wanted, 0);
             let read = file.read_at(offset, &mut out[at..]).map_err(store_error(&path, "read"))?;
             out.truncate(at + read);
+            if read < wanted {
+                return Err(store_error(&path, "read")(io::ErrorKind::UnexpectedEof.into()));
+            }
         }
         self.reader = Some((info, file));
         Ok(Some(info.len))
@@ -343,6 +377,7 @@ impl Snapshots {
         disk.sync_dir(SNAPSHOT_DIR).map_err(store_error(SNAPSHOT_DIR, "sync"))?;
         self.reader.take_if(|(info, _)| info.meta.last == last);
         self.garbage.extend(overwritten);
+        self.is_damaged = false;
         let replaced = self.newest.replace(info).map(|newest| newest.meta.last);
         self.older.extend(replaced.filter(|replaced| *replaced != last));
         Ok(Some(info))
@@ -415,11 +450,11 @@ pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-fn open_error(file: &str) -> impl Fn(io::Error) -> OpenError {
+pub(crate) fn open_error(file: &str) -> impl Fn(io::Error) -> OpenError {
     move |source| OpenError::Io { file: file.to_owned(), source }
 }
 
-fn store_error(file: &str, what: &'static str) -> impl Fn(io::Error) -> StoreError {
+pub(crate) fn store_error(file: &str, what: &'static str) -> impl Fn(io::Error) -> StoreError {
     move |source| StoreError::Io { file: file.to_owned(), what, source }
 }
 

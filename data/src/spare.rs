@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use raft::ClusterId;
 
-use crate::disk::{Disk, File, create_anew, never_retried, write_zeros};
+use crate::disk::{Disk, File, create_anew, exists, never_retried, remove_existing, write_zeros};
 use crate::free_segments::FreeSegments;
 use crate::garbage::TEMPORARY;
 use crate::limits::{LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
@@ -113,12 +113,17 @@ impl Spare {
 
     /// Makes it ready for a batch of this length now, and waits as long as necessary.
     pub(crate) fn make_ready(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, batch_len: u64) -> io::Result<()> {
+        // Writes to a deleted file would succeed.
+        let Segment { name, size, .. } = self.segment;
+        if !exists(disk, &name.path())? || self.segment.file.size()? < self.filled {
+            *self = Spare::unfinished(name, size, create_anew(disk, &name.path())?);
+        }
         let needed = (crate::segment::SEGMENT_HEADER_LEN as u64 + batch_len).next_multiple_of(SEGMENT_LEN_MIN);
         if self.segment.size < needed {
             self.segment.size = needed;
             // The header will be written again, and a crash may tear it. The next file would then prove it to be damaged.
             if self.following.take().is_some() {
-                disk.remove(&self.segment.name.next().path())?;
+                remove_existing(disk, &name.next().path())?;
                 disk.sync_dir(LOG_DIR).map_err(never_retried)?;
             }
         }

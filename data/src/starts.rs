@@ -1,5 +1,5 @@
 //! The last starts of this node, in the file `starts`. Its peers know the last one that was committed: a directory that lacks it is an older copy, and has
-//! forgotten promises.
+//! forgotten promises. A protected directory keeps them in `promised` instead.
 //!
 //! The file has two slots of 512 bytes, which are written in turns, in place: a start must be possible on a full disk, and a crash damages one slot at
 //! most. The slot with the higher number of its last start counts.
@@ -36,28 +36,34 @@ pub(crate) fn create(disk: &mut dyn Disk) -> io::Result<()> {
     file.sync()
 }
 
-/// Adds a start, synced, and returns it with those before it, from `committed` on. If there are `STARTS_MAX`, and so many
-/// starts were never committed, the next ones are not added.
+/// Adds a start to the file, synced, and returns what `add` has made of its starts.
 pub(crate) fn record(disk: &mut dyn Disk, committed: Option<Start>, incarnation: Incarnation) -> io::Result<Vec<Start>> {
     let file = disk.open(STARTS)?;
     let mut bytes = Vec::new();
     read_all(&*file, 2 * SLOT_LEN as u64, &mut bytes)?;
     let mut starts =
         bytes.chunks(SLOT_LEN).filter_map(decode).max_by_key(|starts| starts.last().map(|start| start.number)).unwrap_or_default();
+    if add(&mut starts, committed, incarnation) {
+        let slot = starts.last().map_or(0, |start| u64::from(start.number % 2)) * SLOT_LEN as u64;
+        file.write_at(slot, &encode(&starts))?;
+        file.sync()?;
+    }
+    Ok(starts)
+}
+
+/// Drops the starts before `committed`, and adds one. If `STARTS_MAX` were never committed, it adds none, and returns false.
+pub(crate) fn add(starts: &mut Vec<Start>, committed: Option<Start>, incarnation: Incarnation) -> bool {
     if let Some(committed) = committed
         && let Some(at) = starts.iter().position(|start| *start == committed)
     {
         starts.drain(..at);
     }
     if starts.len() == STARTS_MAX {
-        return Ok(starts);
+        return false;
     }
     let last = starts.last().copied().max(committed);
     starts.push(Start { number: last.map_or(1, |last| last.number + 1), incarnation });
-    let slot = starts.last().map_or(0, |start| u64::from(start.number % 2)) * SLOT_LEN as u64;
-    file.write_at(slot, &encode(&starts))?;
-    file.sync()?;
-    Ok(starts)
+    true
 }
 
 fn encode(starts: &[Start]) -> [u8; SLOT_LEN] {

@@ -1,29 +1,36 @@
 //! The log of a running node: entries are staged, saved in batches, and read back.
 
 mod compaction; // snapshots and compaction
+mod protection; // term, vote and reach in `promised`
+mod repair; // the scrub, and repairs
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
-use raft::{ClusterId, CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveToken, Start, Terms};
+use raft::{CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveToken, Start, Terms};
 
 use crate::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::cache::Cache;
 use crate::checksum::Seed;
-use crate::disk::{Disk, File, SyncStatus};
+use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
 use crate::free_segments::{FreeSegments, Recycling};
 use crate::garbage::Garbage;
 use crate::identity::Identity;
-use crate::limits::{BATCH_BODY_LEN_MAX, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT, READ_AHEAD_LEN_MAX, READ_LEN_MAX};
-use crate::recovery::{Recovered, Recovery, recover};
+use crate::limits::{
+    BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT, PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX,
+};
+use crate::promised::Promised;
+use crate::recovery::{Recovered, Recovery, recover, recover_protected};
 use crate::segment::{Place, SEGMENT_HEADER_LEN, Segment, next_segment_len, segment_len};
 use crate::segment_name::SegmentName;
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 use crate::snapshots::{Snapshots, is_no_space};
 use crate::spare::Spare;
 use crate::starts;
+pub use repair::Notice;
+pub(crate) use repair::Repairs;
 
 /// Encoded length of term and vote, as counted by `log_bytes`.
 const HARD_STATE_LEN: u64 = 16;
@@ -54,7 +61,10 @@ pub enum SaveStatus {
 #[derive(Debug)]
 pub struct Store {
     disk: Box<dyn Disk>,
-    cluster_id: ClusterId,
+    identity: Identity,
+    /// `None`: the directory is not protected.
+    promised: Option<Promised>,
+    repairs: Repairs,
     segment_len: u64,
     current: Segment,
     /// Offset of the next batch in the current segment.
@@ -109,10 +119,25 @@ struct DeferredSave {
 impl Store {
     /// Opens a log created by `init`: reads all of it, repairs its end after a crash, and makes that durable.
     pub fn open(mut disk: impl Disk + 'static, identity: &Identity, options: Options) -> Result<(Store, Recovered), OpenError> {
-        let cluster_id = identity.cluster_id;
         let segment_len = segment_len(options.max_log_bytes.unwrap_or(LOG_BYTES_DEFAULT));
-        let Recovery { mut recovered, places, sealed, oldest, current, used, spare, free, snapshots, holds_snapshot, mut coverage } =
-            recover(&mut disk, cluster_id, segment_len)?;
+        let Recovery {
+            mut recovered,
+            places,
+            sealed,
+            oldest,
+            current,
+            used,
+            spare,
+            free,
+            snapshots,
+            holds_snapshot,
+            mut coverage,
+            promised,
+            repairs,
+        } = match recover_protected(&mut disk, identity, segment_len)? {
+            Some(recovery) => recovery,
+            None => recover(&mut disk, identity.cluster_id, segment_len)?,
+        };
         if recovered.snapshot.is_some() && !holds_snapshot {
             coverage.mark("an interrupted installation is finished at start");
         }
@@ -122,8 +147,10 @@ impl Store {
         }
         let mut store = Store {
             disk: Box::new(disk),
-            cluster_id,
-            segment_len,
+            identity: identity.clone(),
+            segment_len: if promised.is_some() { segment_len.max(PROTECTED_SEGMENT_LEN_MIN) } else { segment_len },
+            promised,
+            repairs,
             current,
             used,
             last_batch_len: 0,
@@ -161,11 +188,16 @@ impl Store {
             }
             _ => store.count_below_snapshot(),
         }
+        store.record_reach()?;
         Ok((store, recovered))
     }
 
     /// Records this start of the process, and returns the last ones. `committed`: the newest that the log names.
     pub fn record_start(&mut self, committed: Option<Start>, incarnation: Incarnation) -> Result<Vec<Start>, StoreError> {
+        if let Some(mut starts) = self.promised.as_ref().map(|promised| promised.starts.clone()) {
+            starts::add(&mut starts, committed, incarnation);
+            return self.record(|promised| promised.starts.clone_from(&starts)).map(|()| starts);
+        }
         starts::record(&mut *self.disk, committed, incarnation).map_err(|source| StoreError::Io {
             what: "recording this start",
             file: "starts".to_owned(),
@@ -203,7 +235,7 @@ impl Store {
             assert_eq!(staged.len(), entry.encoded_len(), "entry {} is not one whole entry", entry.index);
         }
         let entries_len: usize = save.entries.iter().map(EntryMeta::encoded_len).sum();
-        let batch_len = batch::BATCH_HEADER_LEN as u64 + batch::body_len(entries_len as u64);
+        let batch_len = self.batch_len(entries_len as u64);
         if self.make_room(batch_len)? {
             return self.write_save(save);
         }
@@ -240,7 +272,7 @@ impl Store {
         self.hard_state = save.hard_state;
         self.commit_index = save.commit_index;
         Ok(match status {
-            SyncStatus::Done => SaveStatus::Synced,
+            SyncStatus::Done => self.record_vote().map(|()| SaveStatus::Synced)?,
             SyncStatus::Pending => {
                 self.pending = Some(save.token);
                 SaveStatus::Pending
@@ -261,7 +293,8 @@ impl Store {
             let name = store.current.name;
             store.disk.sync_finished().map_err(io_error(name, "write or sync"))
         })?;
-        Ok(if finished { self.pending.take() } else { None })
+        let Some(token) = self.pending.take_if(|_| finished) else { return Ok(None) };
+        self.record_vote().map(|()| Some(token))
     }
 
     /// Whether a save that waits for disk space could be written now: call `poll_saved`.
@@ -275,20 +308,13 @@ impl Store {
 
     /// Whether nothing proves yet that the last batch was synced: see `recovery`. On a full disk there is no seal.
     pub fn needs_seal(&self) -> bool {
-        let idle = self.pending.is_none() && self.waiting.is_none();
-        !self.sealed && idle && !self.poisoned && (!self.no_space || self.fits(batch::BATCH_HEADER_LEN as u64))
+        !self.sealed && self.is_idle() && !self.poisoned && (!self.no_space || self.fits(self.batch_len(0)))
     }
 
     /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it when the log is idle, and at a clean stop.
     pub fn seal(&mut self) -> Result<(), StoreError> {
-        let fields = BatchFields {
-            kind: BatchKind::Entries,
-            first_index: self.written_last().next(),
-            last_entry_term: self.terms.last(),
-            hard_state: self.hard_state,
-            commit_index: self.commit_index,
-        };
-        if !self.make_room(batch::BATCH_HEADER_LEN as u64)? {
+        let fields = self.empty_batch();
+        if !self.make_room(self.batch_len(0))? {
             return Ok(());
         }
         self.poison_on_error(|store| {
@@ -317,9 +343,9 @@ impl Store {
             let prepared = match store.recycling {
                 Some(recycling) if store.free.count() > 0 && store.spare.is_replaceable(store.segment_len) => {
                     store.coverage.mark("a segment is recycled");
-                    store.spare.recycle(&mut *store.disk, store.cluster_id, &mut store.free, recycling.salt(name))
+                    store.spare.recycle(&mut *store.disk, store.identity.cluster_id, &mut store.free, recycling.salt(name))
                 }
-                _ => store.spare.prepare_slice(&mut *store.disk, store.cluster_id, store.last_batch_len),
+                _ => store.spare.prepare_slice(&mut *store.disk, store.identity.cluster_id, store.last_batch_len),
             };
             match prepared {
                 Err(error) if is_no_space(&error) => store.no_space = true,
@@ -411,6 +437,28 @@ impl Store {
         Index(self.base.index.0 + self.places.len() as u64)
     }
 
+    /// Whether no save is under way.
+    fn is_idle(&self) -> bool {
+        self.pending.is_none() && self.waiting.is_none()
+    }
+
+    /// The space that a batch takes whose entries have this length.
+    fn batch_len(&self, entries_len: u64) -> u64 {
+        let len = batch::BATCH_HEADER_LEN as u64 + batch::body_len(entries_len);
+        if self.promised.is_some() { len.next_multiple_of(BLOCK_LEN as u64) } else { len }
+    }
+
+    /// A batch that changes nothing.
+    fn empty_batch(&self) -> BatchFields {
+        BatchFields {
+            kind: BatchKind::Entries,
+            first_index: self.written_last().next(),
+            last_entry_term: self.terms.last(),
+            hard_state: self.hard_state,
+            commit_index: self.commit_index,
+        }
+    }
+
     fn log_end(&self) -> LogEnd {
         LogEnd { base_index: self.base.index, last_index: self.written_last(), hard_state: self.hard_state }
     }
@@ -423,7 +471,7 @@ impl Store {
         assert!(self.pending.is_none(), "a save while another is under way");
         self.put_batch(fields, entry_count)?;
         let status = self.current.file.start_sync().map_err(io_error(self.current.name, "sync"))?;
-        if status == SyncStatus::Pending && self.used == SEGMENT_HEADER_LEN as u64 + self.last_batch_len {
+        if status == SyncStatus::Pending && self.used <= BLOCK_LEN as u64 + self.last_batch_len {
             self.coverage.mark("the first batch of a segment is not durable yet");
         }
         Ok(status)
@@ -445,15 +493,15 @@ impl Store {
             "a save that could not be opened again, {admitted:?}: {fields:?} with {count} entries behind {log_end:?}"
         );
 
-        let batch_len = batch::BATCH_HEADER_LEN as u64 + body_len;
+        let batch_len = self.batch_len(body_len);
         if !self.fits(batch_len) {
             self.roll(batch_len)?;
         }
         let Segment { name, size, salt, file } = &self.current;
-        let (name, seed) = (*name, Seed { cluster_id: self.cluster_id, segment: *name, offset: self.used, salt: *salt });
+        let (name, seed) = (*name, Seed { cluster_id: self.identity.cluster_id, segment: *name, offset: self.used, salt: *salt });
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let entries = source.range(fields.first_index, last_index).expect("they were staged, and are not saved yet");
-        let (header, padding) = batch::header_and_padding(&seed, fields, count, entries);
+        let (header, padding) = batch::header_and_padding(&seed, fields, count, entries, self.promised.is_some());
         let end_mark = salt.end_mark(size - self.used - batch_len);
         file.write_tail(self.used, &[&header, entries, padding, end_mark]).map_err(io_error(name, "write"))?;
 
@@ -488,12 +536,15 @@ impl Store {
 
     /// Makes room for a batch of this length, and waits as long as necessary. Returns false if the disk is full; then nothing has changed.
     fn make_room(&mut self, batch_len: u64) -> Result<bool, StoreError> {
+        let is_too_long = self.batch_len(BATCH_BODY_LEN_MAX.into()) < batch_len;
+        if self.fits(batch_len) || is_too_long { self.poison_on_error(|_| Ok(true)) } else { self.prepare_spare(batch_len) }
+    }
+
+    /// Like `make_room`, in the next segment.
+    fn prepare_spare(&mut self, batch_len: u64) -> Result<bool, StoreError> {
         self.poison_on_error(|store| {
-            if store.fits(batch_len) || u64::from(BATCH_BODY_LEN_MAX) + (batch::BATCH_HEADER_LEN as u64) < batch_len {
-                return Ok(true);
-            }
             let name = store.spare.segment.name;
-            match store.spare.make_ready(&mut *store.disk, store.cluster_id, batch_len) {
+            match store.spare.make_ready(&mut *store.disk, store.identity.cluster_id, batch_len) {
                 Err(error) if is_no_space(&error) => {
                     store.no_space = true;
                     Ok(false)
@@ -506,11 +557,17 @@ impl Store {
     /// Switches to the next segment.
     fn roll(&mut self, batch_len: u64) -> Result<(), StoreError> {
         let name = self.spare.segment.name;
-        self.spare.make_ready(&mut *self.disk, self.cluster_id, batch_len).map_err(io_error(name, "preparing"))?;
+        self.spare.make_ready(&mut *self.disk, self.identity.cluster_id, batch_len).map_err(io_error(name, "preparing"))?;
         let spare_len = next_segment_len(self.segment_len, self.spare.segment.size);
         self.spare.take(spare_len, &mut self.current);
         self.used = SEGMENT_HEADER_LEN as u64;
-        Ok(())
+        let Some(promised) = &self.promised else { return Ok(()) };
+        self.current
+            .begin(self.identity.cluster_id, promised.secret(&self.identity), &self.empty_batch())
+            .map_err(io_error(name, "write"))?;
+        self.used = BLOCK_LEN as u64;
+        let end = (self.current.header(self.identity.cluster_id), self.used);
+        self.record(|promised| (promised.segment, promised.offset) = end)
     }
 
     fn assert_present(&self, first: Index, last: Index) {
@@ -533,34 +590,44 @@ impl Store {
             let places: Vec<Place> = std::iter::once(first).chain(near).collect();
             self.poison_on_error(|store| store.load(index, &places))?;
         }
+        if self.cached_entry(index).is_none() {
+            return Err(self.unreadable(index));
+        }
         Ok(self.cached_entry(index).expect("it was just loaded"))
     }
 
-    /// Loads entries of one segment with one read, and checks each. Headers of batches may lie between them.
+    /// Loads entries of one segment with one read, up to the first damaged one. Headers of batches may lie between them.
     fn load(&mut self, first: Index, places: &[Place]) -> Result<(), StoreError> {
         self.loaded.clear();
-        let mut bytes = vec![0; places[places.len() - 1].range_from(&places[0]).end];
         let (segment, offset) = (places[0].segment(), places[0].offset());
         let io = io_error(segment, "read");
-        let read = if segment == self.current.name {
-            self.current.file.read_at(offset, &mut bytes)
-        } else {
-            let file = match self.reader.take() {
-                Some((name, file)) if name == segment => file,
-                _ => self.disk.open(&segment.path()).map_err(&io)?,
-            };
-            let read = file.read_at(offset, &mut bytes);
-            self.reader = Some((segment, file));
-            read
+        let file = match self.reader.take() {
+            _ if segment == self.current.name => &self.current.file,
+            Some((name, file)) if name == segment => &self.reader.insert((name, file)).1,
+            _ => match self.disk.open(&segment.path()) {
+                Err(error) if is_lost(&error) => return Ok(()),
+                file => &self.reader.insert((segment, file.map_err(&io)?)).1,
+            },
         };
-        bytes.truncate(read.map_err(io)?);
+        let mut bytes = Vec::new();
+        salvage_file(&**file, offset, places[places.len() - 1].range_from(&places[0]).end as u64, &mut bytes).map_err(io)?;
         for (place, index) in places.iter().zip(first.0..) {
             match bytes.get(place.range_from(&places[0])) {
                 Some(encoded) if crc32c::crc32c(encoded) == place.crc => self.loaded.put(Index(index), &[encoded]),
-                _ => return Err(StoreError::Corrupt { segment, offset: place.offset(), index: Index(index) }),
+                _ => break,
             }
         }
         Ok(())
+    }
+
+    /// The error for a damaged entry. Only a protected store can repair it.
+    fn unreadable(&mut self, index: Index) -> StoreError {
+        let place = self.places[self.position(index)];
+        let error = StoreError::Corrupt { segment: place.segment(), offset: place.offset(), index };
+        self.poisoned |= self.promised.is_none();
+        self.repairs.entry = self.repairs.entry.max(index);
+        self.repairs.found_in_log(place.segment(), error.to_string());
+        error
     }
 
     /// Fails if any earlier call has failed.

@@ -50,6 +50,9 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     let clocks = clocks(&mut clerk, &first)?;
     let overview = look(&mut clerk)?; // the effects of an election are over by now
     let findings: Vec<Finding> = problems(&overview, settings.tls.is_used()).into_iter().chain(clocks).chain(warnings(&overview)).collect();
+    if !matches!(settings.mode, Mode::Json | Mode::Jsonl) {
+        overview.rows.iter().filter_map(scrubbed).for_each(|line| _ = writeln!(std::io::stderr(), "{line}"));
+    }
     say(|out| match settings.mode {
         Mode::Json => document(out, &findings),
         Mode::Jsonl => findings.iter().try_for_each(|finding| document(out, finding)),
@@ -63,6 +66,13 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     if findings.is_empty() { Ok(()) } else { Err(Failure::NotHealthy(format!("{} findings", findings.len()))) }
 }
 
+/// When a member has last checked its files, and how often it has repaired them.
+fn scrubbed(row: &Row) -> Option<String> {
+    let NodeSetup { scrub_age_ms, repairs, .. } = row.status()?.setup.as_ref()?;
+    let scrub = scrub_age_ms.map_or("no scrub has finished yet".to_owned(), |age_ms| format!("last scrub {} s ago", age_ms / 1000));
+    Some(format!("{}: {scrub}; repairs since its start, within a day: {repairs}", escape(row.name().as_bytes())))
+}
+
 /// The problems that `status` shows, and what to do.
 fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
     let mut findings: Vec<Finding> = overview.rows.iter().filter_map(|row| problem(overview, row, has_tls)).collect();
@@ -71,8 +81,8 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
             member: None,
             finding: "no majority follows a leader: writes and reads wait".to_owned(),
             next: vec![
-                "start the members that do not answer".to_owned(),
-                "if most machines are permanently lost, run on a surviving one: kvnode recover --data-dir DIR".to_owned(),
+                "start any members that do not answer".to_owned(),
+                "if most machines are permanently lost, stop a surviving node, and run: kvnode recover --data-dir DIR".to_owned(),
             ],
         });
     }
@@ -82,6 +92,9 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
 fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let (problem, name) = (row.problem.as_ref()?, row.name());
     let (voters, up) = overview.voters();
+    // A node that refills may be unable to vote.
+    let is_refilling = |row: &&Row| row.status().is_some_and(|node| node.voter && node.setup.as_ref().is_some_and(|setup| setup.refilling));
+    let up = up.saturating_sub(overview.rows.iter().filter(is_refilling).count());
     if matches!(problem, Problem::Unfit(finding) if *finding.rule == NO_LEADER) && overview.leader.is_none() && up <= voters / 2 {
         return None; // because of the members that do not answer
     }

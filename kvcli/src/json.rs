@@ -248,6 +248,10 @@ struct Node<'a> {
     version: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     findings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scrub_age_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repairs: Option<u64>,
     disk_full: Option<bool>,
     max_data_bytes: Option<u64>,
     level: Option<u16>,
@@ -299,6 +303,8 @@ impl<'a> Node<'a> {
             uptime_ms: number(|status| status.uptime_ms),
             version: status.map(|status| status.version.as_str()),
             findings: row.findings.iter().map(ToString::to_string).collect(),
+            scrub_age_ms: status.and_then(|status| status.setup.as_ref()?.scrub_age_ms),
+            repairs: status.and_then(|status| Some(status.setup.as_ref()?.repairs)),
             disk_full: status.map(|status| status.disk_full),
             max_data_bytes: status.and_then(|status| status.max_data_bytes),
             level: status.map(|status| status.level.level),

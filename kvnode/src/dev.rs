@@ -9,7 +9,7 @@ use flags::{Cluster, DevArgs, Tuning};
 
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::init::{lock, read_identity, wanted};
-use crate::run::{Addresses, serve};
+use crate::run::{Addresses, End, serve};
 use crate::settings::check_tuning;
 use crate::signals::{OnHangup, Signals};
 use crate::state::members::first_entry;
@@ -67,7 +67,8 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
     let tuning = Tuning { logging: args.logging.clone(), ..Tuning::default() };
     check_tuning(&tuning)?;
     let kept = if args.data_dir.is_some() { "" } else { ", gone when this ends" };
-    serve(&dir, &identity, &addresses, &tuning, signals, |clients| {
+    let end = serve(&dir, &identity, &addresses, &tuning, signals, |clients| {
         say(format_args!("one node at {clients}, data in {}{kept}. Try:\n  kvcli --endpoints {clients} put hello world", dir.display()));
-    })
+    })?;
+    if let End::Damaged(failure) = end { Err(failure) } else { Ok(()) }
 }

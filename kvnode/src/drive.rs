@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use data::SaveStatus;
+use data::{SaveStatus, StoreError};
 use raft::{Index, Message, ReadId, Ready};
 use wire::peer::PeerFrame;
 
@@ -45,8 +45,7 @@ impl Node {
         }
         self.react_to_state(outbox)?;
         self.advance_snapshots(outbox)?;
-        self.send_replies(sync_us, outbox);
-        Ok(())
+        self.send_replies(sync_us, outbox)
     }
 
     /// Prepares and frees files of the log, unless a save is pending. Call it at the end of each turn.
@@ -56,10 +55,7 @@ impl Node {
 
     /// Before a clean stop: marks the whole log as synced, for the next start.
     pub fn seal(&mut self) -> Result<(), NodeError> {
-        if self.replica.store.needs_seal() {
-            self.replica.store.seal()?;
-        }
-        Ok(())
+        Ok(self.replica.store.close()?)
     }
 
     /// Gives raft the inputs that have waited, and takes what it wants sent and saved.
@@ -74,11 +70,16 @@ impl Node {
 
     /// A leader's entries travel while its own disk syncs (dissertation 10.2.1). It counts itself only after that sync.
     fn send_appends(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        let is_protected = self.replica.store.promised().is_some();
         for (to, message) in &ready.appends {
             if let Message::Append { entries: metas, .. } = message
                 && let (Some(first), Some(last)) = (metas.first(), metas.last())
             {
-                outbox.send(*to, message, &self.replica.store.entries(first.index, last.index)?);
+                match self.replica.store.entries(first.index, last.index) {
+                    // As if the message were lost. The repair takes a snapshot, and the follower gets that.
+                    Err(StoreError::Corrupt { index, .. }) if is_protected && index <= self.state.last_applied().index => {}
+                    entries => outbox.send(*to, message, &entries?),
+                }
             } else {
                 outbox.send(*to, message, &[]);
             }
@@ -152,6 +153,7 @@ impl Node {
     fn react_to_state(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.end_leases(&self.state);
         self.replica.record_start(&self.state.members)?;
+        self.replica.update_roster(&self.state)?;
         self.all_applied();
         self.compare_digests(outbox)?;
         self.replica.announcements.send_new_addresses(&self.state.members, outbox);
@@ -173,7 +175,8 @@ impl Node {
     }
 
     /// Answers clients. The clock stands still during a pass, so the latencies that are counted include `sync_us`.
-    fn send_replies(&mut self, sync_us: u64, outbox: &mut impl Outbox) {
+    fn send_replies(&mut self, sync_us: u64, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        self.state.check_memory()?;
         let claims = self.state.keyspace.locks.take_changed();
         self.claims_changed(&claims);
         self.requests.serve_watches(&self.state.keyspace.history, &claims, self.state.last_applied().index, self.replica.clock.now_us);
@@ -186,9 +189,11 @@ impl Node {
             outbox.reply(request.client, request.request_id, &reply);
         }
         while let Some((request, reply)) = self.next_answer(|client| outbox.room(client)) {
+            self.state.check_memory()?;
             self.counters.replied(&request, &reply, now_us);
             outbox.reply(request.client, request.request_id, &reply);
         }
+        Ok(())
     }
 
     fn applied(&mut self, applied: &Applied) {

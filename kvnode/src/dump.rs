@@ -19,6 +19,14 @@ pub(crate) fn dump(args: &DumpArgs) -> Result<(), Failure> {
     let mut disk = RealDisk::open_read_only(&args.data_dir).or_exit(Exit::Config, || format!("cannot open {dir}"))?;
     let mut printer = Printer::new(BufWriter::new(io::stdout().lock()));
     inspect(&mut disk, &mut |record| printer.record(&record)).or_exit(Exit::Io, || format!("cannot list {dir}"))?;
+    // Only `promised` tells a lost end of the log from a torn write.
+    if let Ok(Some(identity)) = data::read_identity(&mut disk)
+        && let Err(error @ data::OpenError::Lost { .. }) = data::verify(&mut disk, &identity)
+    {
+        printer.torn = None;
+        printer.damage.retain(|damage| !error.to_string().starts_with(damage));
+        printer.damage.push(error.to_string());
+    }
     match printer.finish() {
         Verdict::Good => Ok(()),
         Verdict::Unwritten(error) => Err(Exit::Io.with_message(format!("standard output: {error}"))),
@@ -57,6 +65,20 @@ impl<W: Write> Printer<W> {
         self.seen_anything |= !matches!(record, Record::NoIdentity(None));
         match record {
             Record::Identity(identity) => self.identity(identity),
+            Record::Promised(promised) => {
+                let data::Promised { hard_state, segment, offset, last, is_closed, floor, .. } = promised;
+                let vote = hard_state.voted_for.map_or(String::new(), |node| format!(" vote {node}"));
+                let reach = if *is_closed { "ends with" } else { "reaches" };
+                self.line(format!("promised: {}{vote}, the log {reach} {last}, at offset {offset} of {}", hard_state.term, segment.name));
+                floor.iter().for_each(|floor| self.line(format!("  {}", data::Missing { first: last.index.next(), floor: *floor })));
+            }
+            Record::BadCopy(file) => {
+                self.line(format!("BAD {file}"));
+                self.damage.push(format!("{file}: the file is bad or missing"));
+            }
+            Record::Snapshot { file, file_len, state: SnapshotState::SetAside } => {
+                self.line(format!("{file} ({file_len} bytes), set aside"))
+            }
             Record::NoIdentity(None) => self.line("no identity: `kvnode init` has not finished here"),
             Record::NoIdentity(Some(error @ IdentityError::Unfinished)) => self.line(error),
             Record::NoIdentity(Some(error)) => {

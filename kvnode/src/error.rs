@@ -36,9 +36,19 @@ pub enum NodeError {
         /// The digest of the majority.
         theirs: u64,
     },
+    /// The files are not affected, so a restart repairs it.
+    #[error("a key or a value has changed in memory: test the memory of this machine")]
+    Memory,
     /// An entry with an invalid header, though the checksum of its batch is right.
     #[error("entry {index}: its header cannot be read")]
     Entry { index: Index },
+}
+
+impl NodeError {
+    /// Whether a running node has met damage that the next start can repair.
+    pub fn needs_restart(&self) -> bool {
+        matches!(self, NodeError::Memory | NodeError::Store(data::StoreError::Corrupt { .. }))
+    }
 }
 
 /// The level of the cluster is above what this program supports.

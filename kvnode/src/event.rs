@@ -31,6 +31,12 @@ pub enum Event {
         last: EntryId,
         reason: String,
     },
+    /// A tail was cut, or damage was found or repaired.
+    Disk(data::Notice),
+    /// The node starts without entries that it had.
+    Refilling(data::Missing),
+    /// It has them again, and serves.
+    Refilled,
     /// The disk has no room for a snapshot. It is tried again.
     NoRoomForSnapshot,
     /// A snapshot was written after there had been no room for one.

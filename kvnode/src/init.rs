@@ -103,11 +103,13 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
     }
     data::read_identity(disk).map_err(|error| {
         let exit = match &error {
-            IdentityError::Corrupt { .. } => Exit::Corrupt,
+            IdentityError::Corrupt { .. } | IdentityError::Missing => Exit::Corrupt,
             IdentityError::Version { .. } => Exit::Config,
             IdentityError::Unfinished | IdentityError::Io(_) => Exit::Io,
         };
-        let fix = if exit == Exit::Corrupt { ". The file never changes: a copy of it will do" } else { "" };
+        let fix = ", and there is no intact identity.copy. If a majority runs without this node, move the directory away, and use `kvcli member replace`. \
+                   Otherwise `kvnode restore` makes a new cluster from a backup";
+        let fix = if exit == Exit::Corrupt { fix } else { "" };
         exit.with_message(format!("{}/{error}{fix}", dir.display()))
     })
 }

@@ -56,6 +56,7 @@ pub use new_cluster::Survivor;
 pub use node::Node;
 pub use outbox::Outbox;
 pub use program::{definition, main};
+pub use replica::repair::PROTECTED_LEVEL;
 pub use requests::audit::AuditRecord;
 pub use requests::identities::Credentials;
 pub use requests::request_id::ClientId;

@@ -75,6 +75,10 @@ pub struct Bounds {
     pub slice_bytes: usize,
     /// A scan counts as stalled if its client requests no page for this long.
     pub scan_stall_us: u64,
+    /// Ticks between two slices of the scrub. By default it reads 1 GiB in seven minutes.
+    pub scrub_ticks: u32,
+    /// After a pass the scrub pauses this many times as long as the pass took, plus as many seconds.
+    pub scrub_pause_factor: u64,
 }
 
 impl Default for Bounds {
@@ -91,6 +95,8 @@ impl Default for Bounds {
             log_entries_default: LOG_ENTRIES_DEFAULT,
             slice_bytes: SLICE_BYTES_MAX,
             scan_stall_us: SCAN_STALL_US,
+            scrub_ticks: 10,
+            scrub_pause_factor: 10,
         }
     }
 }
@@ -235,3 +241,12 @@ pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
 
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;
+
+/// Time between two records of how far a sealed log reaches. Each takes two syncs, for which the next save may have to wait.
+pub(crate) const RECORD_IDLE_US: u64 = 100_000;
+
+/// The same while saves follow each other.
+pub(crate) const RECORD_BUSY_US: u64 = 1_000_000;
+
+/// The longest pause of the scrub, and the time for which repairs count against a disk.
+pub(crate) const DAY_US: u64 = 24 * 3600 * 1_000_000;

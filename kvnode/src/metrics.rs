@@ -144,6 +144,10 @@ impl Node {
             store.free_bytes().map(|bytes| (Vec::new(), bytes)).into_iter(),
         );
         metrics.gauge("disk_full", "1 if the disk has no room for more data", replica.is_disk_full().into());
+        metrics.counter("scrubs", "How often this node has checked all its files", replica.repairs.scrub_count);
+        let scrub_age = replica.repairs.scrubbed_us.map(|at_us| (Vec::new(), (now_us - at_us) / 1_000_000));
+        metrics.gauges("scrub_age_seconds", "Time since it last finished that", scrub_age.into_iter());
+        metrics.counter("repairs", "How often this node has repaired damaged files", replica.repairs.count);
         let snapshots = [("taken", counters.snapshots_taken), ("received", counters.snapshots_received)];
         let snapshots = snapshots.map(|(how, count)| (vec![("how", how.to_owned())], count));
         metrics.counters("snapshots", "Snapshots that this node has taken, or received from its leader", snapshots.into_iter());

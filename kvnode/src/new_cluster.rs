@@ -28,12 +28,13 @@ impl Survivor {
     /// Reads the directory of a stopped node. All entries count as committed: the lost members may have acknowledged them. `applied` is called after each
     /// entry that is not in its snapshot.
     pub fn read(
-        disk: impl Disk + 'static,
+        mut disk: impl Disk + 'static,
         identity: &Identity,
         bounds: Bounds,
         level_max: u16,
         mut applied: impl FnMut(&State, &[u8], &Applied),
     ) -> Result<Survivor, NodeError> {
+        data::verify(&mut disk, identity)?; // a log that has lost entries must not pass for complete
         let (mut store, recovered) = Store::open(disk, identity, Options::default())?;
         let mut state = load(&mut store, level_max)?.bounded(bounds);
         for index in state.last_applied().index.0 + 1..=store.last_index().0 {

@@ -1,20 +1,21 @@
 //! The whole node: the replicated state, the replica that agrees with others on the log, and the pending requests. Inputs are methods; `drive` sends,
 //! saves and replies. It has no socket and no clock: the caller passes monotonic time.
 
-use data::{Recovered, Store};
+use data::{OpenError, Recovered, Store};
 use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::command::{ClusterLevel, Member};
 use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
 
 use crate::config::NodeConfig;
 use crate::counters::{Counters, Election};
-use crate::error::NodeError;
+use crate::error::{NodeError, TooOld};
 use crate::event::Event;
 use crate::replica::Replica;
 use crate::replica::announcements::announced_in;
+use crate::replica::roster::Roster;
 use crate::requests::pending::Requests;
 use crate::state::image::Loading;
-use crate::state::members::membership_of;
+use crate::state::members::{Members, membership_of};
 use crate::state::{State, payload};
 
 pub struct Node {
@@ -46,7 +47,15 @@ struct Report {
 
 impl Node {
     /// Starts from what `Store::open` returned. The first turn applies the entries known to be committed.
-    pub fn new(config: NodeConfig, recovered: Recovered, mut store: Store, now_us: u64) -> Result<Node, NodeError> {
+    pub fn new(config: NodeConfig, mut recovered: Recovered, mut store: Store, now_us: u64) -> Result<Node, NodeError> {
+        let floor = store.promised().and_then(|promised| promised.floor);
+        let roster = store.promised().map(|promised| Roster::decode(&promised.roster).ok_or(OpenError::Promised)).transpose()?;
+        if let Some(roster) = &roster {
+            TooOld::check(&roster.level, config.level_max)?;
+            if floor.is_none() {
+                recovered.commit_index = recovered.commit_index.max(roster.index); // it was applied before
+            }
+        }
         let mut state = load(&mut store, config.level_max)?.bounded(config.bounds);
         let applied = state.last_applied().index;
         let mut memberships = Vec::new();
@@ -64,6 +73,10 @@ impl Node {
         }
         let bounds = config.bounds;
         let mut replica = Replica::new(config, recovered, store, &state, now_us);
+        replica.take_notices();
+        if let Some((floor, roster)) = floor.zip(roster) {
+            replica.begin_refill(floor, roster);
+        }
         memberships.into_iter().for_each(|(index, membership)| replica.raft.membership_appended(index, membership));
         uncommitted.into_iter().for_each(|(index, announced)| replica.announcements.appended(index, announced));
         replica.disks_changed(&state.members, None);
@@ -138,7 +151,7 @@ impl Node {
     /// A peer has greeted, whichever side dialled. `Err`: close the connection, and send the refusal if the peer dialled. Call it only after the
     /// first turn has applied the committed part of the log.
     pub fn greeted(&mut self, hello: &PeerHello) -> Result<(), Refused> {
-        let ClusterLevel { level, version, .. } = &self.state.level;
+        let ClusterLevel { level, version, .. } = self.level();
         if hello.level < *level {
             let message = format!(
                 "the cluster is at level {level}, and the program of {} supports up to {}: install version {version} or later",
@@ -221,6 +234,16 @@ impl Node {
 
     // Queries.
 
+    /// The members. While this node refills, its state may have older ones, or none.
+    pub(crate) fn members(&self) -> &Members {
+        self.replica.announcements.known(&self.state.members)
+    }
+
+    /// The level of the cluster, likewise.
+    pub(crate) fn level(&self) -> &ClusterLevel {
+        self.replica.announcements.newer_roster().map_or(&self.state.level, |roster| &roster.level)
+    }
+
     /// Events since the last call.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.replica.events)
@@ -243,14 +266,14 @@ impl Node {
             node: identity.node,
             applied_index: self.state.last_applied().index,
             leader: self.leader(),
-            members: self.state.members.addresses(),
+            members: self.members().addresses(),
             version: self.replica.config.version.clone(),
         }
     }
 
     /// Id, name and address of each peer. None for a node that was removed.
     pub fn peers(&self) -> Vec<(NodeId, String, String)> {
-        let (me, members, identity) = (self.replica.id(), &self.state.members, &self.replica.config.identity);
+        let (me, members, identity) = (self.replica.id(), self.members(), &self.replica.config.identity);
         if members.count() == 0 {
             // A new member that has received nothing yet knows the members that its invitation has named.
             let others = identity.members.iter().filter(|member| member.id != me);
@@ -270,7 +293,7 @@ impl Node {
 
     /// The answer to a machine that wants to become the member of this name.
     pub fn invite(&self, name: &str) -> Result<Invitation, Refused> {
-        let (members, cluster_id) = (&self.state.members, self.replica.config.identity.cluster_id);
+        let (members, cluster_id) = (self.members(), self.replica.config.identity.cluster_id);
         let refuse = |reason, message| Err(Refused { reason, message });
         let Some(node) = members.named(name) else {
             return refuse(
@@ -301,23 +324,25 @@ impl Node {
         raft.log().last_index() <= Index(1) && raft.hard_state() == HardState::default()
     }
 
-    /// Prepares a stop: hands leadership to another voter, for two election timeouts at most. Returns whether to wait and call it again after the next turn.
+    /// Prepares a stop: hands leadership to another voter, for two election timeouts at most, and finishes a repair. Returns whether to wait and call it
+    /// again after the next turn.
     pub fn hand_over(&mut self) -> bool {
         let now_us = self.replica.clock.now_us;
+        let is_repairing = self.replica.hurry_repair(&self.state);
         if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.config.election_us()) <= now_us {
-            return false;
+            return is_repairing;
         }
         let raft = &mut self.replica.raft;
-        raft.transferring_to().is_some() || raft.transfer_leadership(None).is_ok() || self.requests.parked.len() > 0
+        raft.transferring_to().is_some() || raft.transfer_leadership(None).is_ok() || self.requests.parked.len() > 0 || is_repairing
     }
 
     pub fn name_of(&self, node: NodeId) -> &str {
-        self.state.members.name(node)
+        self.members().name(node)
     }
 
     /// The disk id with which a member has joined.
     pub fn disk_id_of(&self, node: NodeId) -> Option<raft::DiskId> {
-        self.replica.announcements.disk_id(&self.state.members, node)
+        self.replica.announcements.disk_id(self.members(), node)
     }
 
     /// The leader that this node knows, which may be itself.

@@ -78,7 +78,10 @@ fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
     }
     // As in an election: the later term counts first (Raft 5.4.1). Of equal copies the first is taken.
     let best = copies.iter().rev().max_by_key(|copy| (copy.last().term, copy.last().index));
-    let Some(best) = best else { return Err(damaged.swap_remove(0)) };
+    let Some(best) = best else {
+        say("\nNo copy is intact. Try the directories of other members, or make a new cluster from a backup with `kvnode restore`.");
+        return Err(damaged.swap_remove(0));
+    };
     say(advice(best));
     Ok(())
 }
@@ -94,9 +97,9 @@ fn advice(best: &Copy<'_>) -> String {
     format!(
         "\n\
          The best copy is {dir}: its log ends with {last}.\n\
-         If writes after {last} were acknowledged, they are missing: only the lost machines had them.\n\
+         If writes after {last} were acknowledged, they will be lost: only lost or damaged copies have them.\n\
          {uncommitted}\n\
-         If a majority of the members can still be started, start them instead: then nothing is lost.\n\
+         If a majority of the members is intact and can be started, start them instead: then nothing is lost.\n\
          If not, make this copy the first member of a new cluster, at its present address for nodes:\n\
          \n  kvnode recover --data-dir {dir} --new-cluster {name}={peer_addr}\n"
     )

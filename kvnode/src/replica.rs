@@ -9,6 +9,8 @@ mod incoming_snapshot; // the progress of a snapshot from a peer
 mod level; // the level of the cluster
 mod own_snapshot; // the progress of a snapshot of this node's own state
 pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
+pub(crate) mod repair; // scrubs, repairs and refills
+pub(crate) mod roster; // the members, for a node without its log
 mod send_snapshot; // sending a snapshot to a peer
 mod space; // how disk space is divided
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
@@ -34,6 +36,7 @@ use clock::ClusterClock;
 use digests::Digests;
 use incoming_snapshot::SnapshotReceiver;
 use own_snapshot::OwnSnapshot;
+use repair::Repairs;
 use send_snapshot::SnapshotSender;
 use space::Space;
 
@@ -47,6 +50,7 @@ pub(crate) struct Replica {
     pub(crate) clock: ClusterClock,
     pub(crate) announcements: Announcements,
     pub(crate) digests: Digests,
+    pub(crate) repairs: Repairs,
     own_snapshot: OwnSnapshot,
     pub(crate) sender: SnapshotSender,
     pub(crate) receiver: SnapshotReceiver,
@@ -110,6 +114,7 @@ impl Replica {
             store,
             clock: ClusterClock { last_entry_ms, last_entry_at_us: now_us, now_us },
             digests: Digests::default(),
+            repairs: Repairs::default(),
             own_snapshot: OwnSnapshot::default(),
             sender: SnapshotSender::new(election_us),
             receiver: SnapshotReceiver::new(election_us),
@@ -231,6 +236,7 @@ impl Replica {
 
     pub(crate) fn applied(&mut self, members: &Members, applied: &Applied) {
         self.announcements.applied(applied.entry.index);
+        self.repairs.is_roster_due |= matches!(applied.change, Change::Members | Change::Member(_) | Change::Level);
         match applied.change {
             Change::Members => {
                 self.disks_changed(members, None);
@@ -287,6 +293,7 @@ impl Replica {
         if self.is_seal_due() {
             self.store.seal()?;
         }
+        self.maintain_protection(state)?;
         if self.store.needs_prepare() {
             self.store.prepare_slice()?;
         }
@@ -378,7 +385,7 @@ impl Replica {
     /// Records this start on the disk, before the first greeting. The committed part of the log is applied by then.
     pub(crate) fn record_start(&mut self, members: &Members) -> Result<(), StoreError> {
         if self.announcements.own.starts.is_empty() {
-            let committed = members.announced(self.id()).map(|announced| announced.start);
+            let committed = self.announcements.known(members).announced(self.id()).map(|announced| announced.start);
             self.announcements.own.starts = self.store.record_start(committed, self.config.incarnation)?;
         }
         Ok(())

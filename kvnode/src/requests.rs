@@ -55,6 +55,8 @@ impl Node {
         self.replica.clock.read(now_us);
         let id = RequestId { client, request_id, kind: RequestKind::of(&request), received_us: now_us };
         let answer = match request {
+            // Its keys, sessions and users are older ones, or none.
+            _ if self.replica.is_refilling() && !matches!(request, Request::Status | Request::Members) => Some(self.not_leader()),
             Request::Write { command } => self.write(id, command, None),
             Request::Get { key } => self.get(id, key, false),
             Request::GetStale { key } => self.get(id, key, true),
@@ -70,7 +72,7 @@ impl Node {
             Request::ChangeMembers { tried_after, change } => self.change_members(id, tried_after, change),
             Request::PinLevel { level } => self.pin_level(id, level),
             Request::TransferLeader { to } => self.transfer_leader(id, to.as_deref()),
-            Request::Members => Some(Reply::Members { leader: self.replica.raft.leader(), members: self.state.members.addresses() }),
+            Request::Members => Some(Reply::Members { leader: self.replica.raft.leader(), members: self.members().addresses() }),
         };
         self.requests.replies.extend(answer.map(|reply| (id, reply)));
     }
@@ -523,7 +525,7 @@ impl Node {
 
     pub(crate) fn not_leader(&self) -> Reply {
         let leader = self.replica.raft.leader().filter(|leader| *leader != self.replica.id());
-        let client_addr = leader.map_or(String::new(), |leader| self.state.members.client_addr(leader).to_owned());
+        let client_addr = leader.map_or(String::new(), |leader| self.members().client_addr(leader).to_owned());
         Reply::NotLeader { leader, client_addr }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use crate::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use address::Address;
-use data::{Identity, OpenError, Options, SnapshotDamage, SnapshotFault, Store};
+use data::{Identity, OpenError, Options, Promised, SnapshotDamage, SnapshotFault, Store};
 use flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use raft::Incarnation;
@@ -59,7 +59,14 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
         advertise_http: advertise_http.clone(),
         seeds: peer.clone(),
     };
-    serve(dir, &identity, &addresses, &args.tuning, signals, |_| {})
+    match serve(dir, &identity, &addresses, &args.tuning, signals, |_| {})? {
+        End::Stopped => Ok(()),
+        End::Invited(member) => join_anew(dir, &identity, member, &args.tuning),
+        End::Damaged(failure) => {
+            tracing::error!("{failure}; restarting to repair that");
+            Err(restart())
+        }
+    }
 }
 
 /// The identity in a directory that must have one.
@@ -83,26 +90,35 @@ pub(crate) fn serve(
     tuning: &Tuning,
     signals: Signals,
     ready: impl FnOnce(SocketAddr),
-) -> Result<(), Failure> {
+) -> Result<End, Failure> {
     let log = Log::start(&identity.name, &tuning.logging).map_err(|error| Exit::Io.with_message(error))?;
-    let outcome = start(dir, identity, addresses, tuning, signals, &log, ready).and_then(Started::run);
-    if let Ok(Some(member)) = outcome {
-        return join_anew(dir, identity, member, tuning);
-    }
-    outcome.map(drop).map_err(|failure| match failure.exit {
-        Exit::Corrupt => {
-            let own = identity.members.iter().find(|member| member.id == identity.node);
-            let peer_addr = own.map_or("HOST:PORT", |own| &own.peer_addr);
-            // This directory does not say which members the cluster has now.
-            let (left, name) = (dir.display(), &identity.name);
-            failure.exit.with_message(format!(
-                "{failure}. This copy cannot be trusted; `kvnode dump {left}` shows what is left. Move it away. If the cluster has other members, they \
-                 have the data. Add this node again as a new member: kvcli member replace {name} {name}={peer_addr}. Otherwise start over in an \
-                 empty directory; `kvcli load FILE` restores a dump"
-            ))
-        }
+    start(dir, identity, addresses, tuning, signals, &log, ready).and_then(Started::run).map_err(|failure| match failure.exit {
+        Exit::Corrupt => failure.exit.with_message(format!("{failure}. {}", advice(dir, identity))),
         _ => failure,
     })
+}
+
+/// Why a node no longer runs.
+pub(crate) enum End {
+    Stopped,
+    /// This member, at this address, says that the cluster has given the place of a lost member to this new disk.
+    Invited((SocketAddr, String)),
+    /// Only a restart can repair this.
+    Damaged(Failure),
+}
+
+/// What to do with a directory that cannot be repaired.
+fn advice(dir: &Path, identity: &Identity) -> String {
+    let promised = open_disk(dir).ok().and_then(|mut disk| Promised::read(&mut disk, identity).ok()?);
+    let own = identity.members.iter().find(|member| member.id == identity.node);
+    let (name, peer_addr) = (&identity.name, own.map_or("HOST:PORT", |own| &own.peer_addr));
+    let replace = format!("add this node again as a new member: kvcli member replace {name} {name}={peer_addr}");
+    let restore = "`kvnode restore` makes a new cluster from a backup, and `kvnode recover` from the intact directory of another member";
+    let next = match promised.is_some_and(|promised| promised.roster.is_sole_voter) {
+        true => format!("It is the only voter, so no node can repair it. {restore}"),
+        false => format!("If a majority runs without it, move the directory away, and {replace}. Otherwise {restore}"),
+    };
+    format!("Nothing was deleted; `kvnode dump {}` shows what is left. {next}", dir.display())
 }
 
 /// The cluster has given the place of a lost member to this new disk. Its log holds nothing but the first entry, which is the same everywhere, so only the
@@ -119,9 +135,16 @@ fn join_anew(dir: &Path, identity: &Identity, (member, name): (SocketAddr, Strin
     data::replace_identity(&mut open_disk(dir)?, &joined)
         .map_err(|error| Exit::Io.with_error(anyhow::Error::new(error).context(format!("cannot write {}/identity", dir.display()))))?;
     tracing::info!("joins the cluster as node {}", joined.node.0);
+    Err(restart())
+}
+
+/// Replaces this process by a new one with the same arguments. Returns only if that fails.
+fn restart() -> Failure {
     logging::finish();
-    let error = Command::new("/proc/self/exe").args(std::env::args_os().skip(1)).exec();
-    Err(Exit::Io.with_error(anyhow::Error::new(error).context("cannot start again; start this node")))
+    // The path keeps the name of the process, but an upgrade may have replaced its file.
+    let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
+    Exit::Io.with_error(anyhow::Error::new(error).context("cannot start again; start this node"))
 }
 
 pub(crate) fn start(
@@ -181,6 +204,7 @@ pub(crate) fn start(
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
     let (first, last) = (recovered.base.index.next(), recovered.entries.last().map_or(recovered.base, |meta| meta.id()));
     let [incarnation, seed, link_seed, session @ ..] = random()?;
+    let first_admin = first_admin::read(dir);
     let config = NodeConfig {
         identity: identity.clone(),
         incarnation: Incarnation(incarnation),
@@ -189,7 +213,8 @@ pub(crate) fn start(
         peer_addr: peer_addr.clone(),
         http_addr,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        first_admin: first_admin::read(dir)?,
+        // No token has this hash.
+        first_admin: *first_admin.as_ref().unwrap_or(&Some(wire::TokenHash([0; 32]))),
         level_max: LEVEL_MAX,
         election_ticks: tuning.election_ticks,
         heartbeat_ticks: tuning.heartbeat_ticks,
@@ -227,6 +252,9 @@ pub(crate) fn start(
         memory,
         start: Instant::now(),
     })?;
+    if server.node().awaits_first_admin() {
+        first_admin?;
+    }
     drop(loading);
     tracing::info!("clients at {client_addr}, peers at {peer_addr}, ready after {} ms", begun.elapsed().as_millis());
     log.flush();
@@ -242,11 +270,11 @@ pub(crate) enum Started {
 }
 
 impl Started {
-    /// Runs until it is asked to stop, or until a member invites this new disk: returns that member.
-    fn run(self) -> Result<Option<(SocketAddr, String)>, Failure> {
-        match self {
-            Started::Stopped => Ok(None),
-            Started::Running { server, _lock } => server.run(),
+    fn run(self) -> Result<End, Failure> {
+        let Started::Running { server, _lock } = self else { return Ok(End::Stopped) };
+        match server.run() {
+            Err(failure) if failure.error.downcast_ref().is_some_and(NodeError::needs_restart) => Ok(End::Damaged(failure)),
+            invited_by => Ok(invited_by?.map_or(End::Stopped, End::Invited)),
         }
     }
 }
@@ -318,8 +346,8 @@ pub(crate) fn open_failure(dir: &Path, error: &OpenError) -> Failure {
         OpenError::Version { .. } | OpenError::Snapshot { damage: SnapshotDamage { what: SnapshotFault::Version(_), .. }, .. } => {
             Exit::Config
         }
-        OpenError::Corrupt { .. } | OpenError::Snapshot { .. } => Exit::Corrupt,
-        OpenError::Io { .. } => Exit::Io,
+        OpenError::Corrupt { .. } | OpenError::Snapshot { .. } | OpenError::Lost { .. } | OpenError::Promised => Exit::Corrupt,
+        OpenError::Io { .. } | OpenError::Identity(_) => Exit::Io,
     };
     exit.with_message(format!("{}/{error}", dir.display()))
 }

@@ -226,6 +226,10 @@ impl Server {
         Ok(server)
     }
 
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
+    }
+
     /// Runs until a signal or an error stops the node, or until a member invites it to join with its new disk: returns that member.
     pub(crate) fn run(mut self) -> Result<Option<(SocketAddr, String)>, Failure> {
         let mut events = Events::with_capacity(POLL_EVENTS_MAX);
@@ -610,7 +614,8 @@ fn watch(poll: &Poll, listeners: &mut [Listener], signals: &Signals) -> io::Resu
 
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Failure {
-        fatal(&error)
+        let failure = fatal(&error);
+        if error.needs_restart() { failure.exit.with_error(error) } else { failure }
     }
 }
 
@@ -618,6 +623,7 @@ impl From<NodeError> for Failure {
 pub(crate) fn fatal(error: &NodeError) -> Failure {
     match error {
         NodeError::Store(StoreError::Corrupt { .. }) => Exit::Corrupt.with_message(error),
+        NodeError::Memory => Exit::Io.with_message(error),
         NodeError::Store(_) => {
             Exit::Io.with_message(format!("the log failed: {error}. Nothing is retried: what the disk holds is only known after a restart"))
         }

@@ -140,6 +140,11 @@ impl State {
         self.retired.take_if(|retired| !retired.drop_some(FREED_KEYS_PER_TICK));
     }
 
+    /// Fails once a read has found that memory has changed by itself. Call it before anything that was read leaves the node.
+    pub(crate) fn check_memory(&self) -> Result<(), NodeError> {
+        if self.keyspace.is_rotten() { Err(NodeError::Memory) } else { Ok(()) }
+    }
+
     /// Whether the next entry is applied in part. Then nothing may be read.
     pub fn is_partial(&self) -> bool {
         self.deleted.is_some()
@@ -248,7 +253,7 @@ impl State {
     pub(crate) fn content_digest(&self) -> u64 {
         let digest = self.keyspace.digest().wrapping_add(hash::mix(self.sessions.digest())).wrapping_add(self.users.digest());
         // All nodes are at the same level after the same entry, so another level may have another digest.
-        if cfg!(feature = "next-level") && self.level.level > 2 { digest.rotate_left(1) } else { digest }
+        if cfg!(feature = "next-level") && self.level.level == wire::LEVEL_MAX { digest.rotate_left(1) } else { digest }
     }
 
     pub fn get(&self, key: &[u8]) -> Option<Value> {

@@ -20,9 +20,9 @@ impl Node {
             id,
             name: name.to_owned(),
             role,
-            client_addr: state.members.client_addr(id).to_owned(),
+            client_addr: self.members().client_addr(id).to_owned(),
             peer_addr: peer_addr.to_owned(),
-            announced: state.members.announced(id).is_some(),
+            announced: self.members().announced(id).is_some(),
         };
         let (digest_index, state_digest) = if state.is_partial() { (raft::Index(0), 0) } else { (applied_index, state.content_digest()) };
         NodeStatus {
@@ -52,11 +52,11 @@ impl Node {
             fsync_us_p99: counters.sync_us_p99(),
             uptime_ms: replica.clock.now_us.saturating_sub(counters.started_us) / 1000,
             version: config.version.clone(),
-            formed: state.members.formed(),
-            members: state.members.iter().map(members).collect(),
+            formed: self.members().formed(),
+            members: self.members().iter().map(members).collect(),
             disk_full: replica.is_disk_full(),
             max_data_bytes: config.max_data_bytes,
-            level: state.level.clone(),
+            level: self.level().clone(),
             level_max: config.level_max,
             refused: replica.announcements.refused.clone().unwrap_or_default(),
             setup: Some(NodeSetup {
@@ -64,6 +64,10 @@ impl Node {
                 election_us: config.election_us(),
                 heartbeat_us: u64::from(config.heartbeat_ticks) * config.tick_us,
                 certificate_until_s: *certificate_until_s,
+                scrub_age_ms: replica.repairs.scrubbed_us.map(|at_us| (replica.clock.now_us - at_us) / 1000),
+                repairs: replica.repairs.recent_us.len() as u64,
+                damage: replica.missing().map_or_else(|| store.damage().unwrap_or_default().to_owned(), |missing| missing.to_string()),
+                refilling: replica.is_refilling(),
                 copy_on_write: store.is_copy_on_write(),
                 unreached: self.unreached.clone(),
             }),

@@ -102,7 +102,7 @@ operations! {
         value: &'a [u8],
     } = 7 at 2,
     /// Writes the present value again, so that the key gets a new version. It exists to test a cluster of two versions.
-    Touch {} = 250 at 3 when "next-level",
+    Touch {} = 250 at 4 when "next-level",
 }
 
 encoded! {

@@ -14,6 +14,9 @@ const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
 /// A disk should have room for three snapshots and this much log. It is full at little more than two, and half of this.
 const LOG_ROOM_BYTES: u64 = 192 << 20;
 
+/// One repair may be bad luck. This many in a day are a failing disk.
+const BAD_DISK_REPAIRS: u64 = 3;
+
 /// How bad a finding is, the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
@@ -48,8 +51,10 @@ pub struct Rule {
 }
 
 const CHECK_LINKS: &[&str] = &["see whether it and the others reach each other at their peer addresses: kvcli member list"];
-const FREE_DISK: &[&str] =
-    &["free space on the disk with its data; the node resumes automatically: df DIR", "or delete keys: kvcli delete --prefix P"];
+const FREE_DISK: &[&str] = &[
+    "free space on the disk with its data, or enlarge it to four times the data and 1 GiB at least; the node resumes automatically: df DIR",
+    "or, unless it is behind, delete keys: kvcli delete --prefix P",
+];
 const FREE_MEMORY: &[&str] =
     &["delete keys: kvcli delete --prefix P", "or restart all members with a higher limit: kvnode run --max-data-bytes SIZE"];
 const RENEW: &[&str] =
@@ -61,6 +66,28 @@ const REFUSED: Rule = Rule {
     severity: Severity::Unfit,
     summary: "refused by the others",
     next: &["replace it with a new, empty member: kvcli member replace NAME NAME=HOST:PORT"],
+};
+const REFILLING: Rule =
+    Rule { severity: Severity::Unfit, summary: "it has lost entries, and gets them again", next: &["wait for it: kvcli wait --all"] };
+const NO_SOURCE: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it has lost entries, and waits for a leader that has them",
+    next: &[
+        "start all other members, and keep its data directory: kvnode run --data-dir DIR",
+        "if they elect no leader, stop them and find the best intact copy: kvnode recover --data-dir DIR",
+        "if no copy is intact: kvnode restore --backup FILE --data-dir NEW_DIR --new-cluster NAME=HOST:PORT",
+    ],
+};
+const DAMAGED: Rule = Rule { severity: Severity::Unfit, summary: "it repairs a damaged file", next: &["wait for it: kvcli wait --all"] };
+const NO_ROOM_TO_REPAIR: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it needs space to repair a damaged file",
+    next: &["do not stop it, and make a backup: kvcli backup FILE", "free space on the disk with its data: df DIR"],
+};
+const BAD_DISK: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "its disk keeps damaging files",
+    next: &["stop it, and give it a new disk: kvcli member replace NAME NAME=HOST:PORT"],
 };
 const DISK_FULL: Rule = Rule { severity: Severity::Unfit, summary: "its disk is full", next: FREE_DISK };
 const BEHIND: Rule = Rule { severity: Severity::Unfit, summary: "it is behind", next: &["wait for it: kvcli wait --all"] };
@@ -114,6 +141,9 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     let mut add = |rule, text| found.push(Finding { rule, text });
     if !node.refused.is_empty() && (node.leader.is_none() || behind > 0) {
         add(&REFUSED, Some(format!("refused by the others: {}", node.refused)));
+    } else if setup.refilling {
+        let rule = if node.leader.is_some() { &REFILLING } else { &NO_SOURCE };
+        add(rule, Some(format!("{}. {}", rule.summary, setup.damage)));
     } else if node.leader.is_none() {
         add(&NO_LEADER, None);
     } else if let Some(peer) = node.members.iter().find(|peer| setup.unreached.contains(&peer.id) && !context.absent.contains(&peer.id)) {
@@ -133,6 +163,13 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     }
     if SLOW_SYNC_US < node.fsync_us_p99 && SYNCS_COUNT_AFTER_MS <= node.uptime_ms {
         add(&SLOW_DISK, Some(format!("its disk is slow: one sync in a hundred takes {} ms or longer", node.fsync_us_p99 / 1000)));
+    }
+    if !setup.refilling && !setup.damage.is_empty() {
+        let rule = if node.disk_full { &NO_ROOM_TO_REPAIR } else { &DAMAGED };
+        add(rule, Some(format!("{}: {}", rule.summary, setup.damage)));
+    }
+    if BAD_DISK_REPAIRS <= setup.repairs {
+        add(&BAD_DISK, Some(format!("{}: {} repairs in the last day", BAD_DISK.summary, setup.repairs)));
     }
     if setup.copy_on_write {
         add(&COPY_ON_WRITE, None);

@@ -3,7 +3,7 @@
 use crate::codec::Version;
 
 /// The highest level that this program supports. An operation or a format that older programs do not know needs a new one.
-pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 3 } else { 2 };
+pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 4 } else { 3 };
 
 encoded! {
     /// What all members may use: operations, formats, and how the digest of the state is computed.

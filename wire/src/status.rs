@@ -111,6 +111,14 @@ encoded! {
         pub copy_on_write: bool as Later<bool>,
         /// The voters to which it has no connection.
         pub unreached: Vec<NodeId> as Later<Vec<NodeId>>,
+        /// Time since it last finished to check all its files, in milliseconds. `None`: not since its start.
+        pub scrub_age_ms: Option<u64> as Later<Option<u64>>,
+        /// How often it has repaired its files in the last day, since its start.
+        pub repairs: u64 as Later<u64>,
+        /// The damage that it is repairing. Empty: none.
+        pub damage: String as Later<Explanation>,
+        /// Whether it has lost entries, and needs them from a leader.
+        pub refilling: bool as Later<bool>,
     }
 
     /// A member, as this node knows it.
@@ -224,6 +232,10 @@ mod tests {
                 election_us: 24,
                 heartbeat_us: 25,
                 certificate_until_s: Some(26),
+                scrub_age_ms: None,
+                repairs: 2,
+                damage: "x".into(),
+                refilling: true,
                 copy_on_write: true,
                 unreached: vec![NodeId(27)],
             }),
@@ -247,7 +259,8 @@ mod tests {
                 0500 302e312e30 00 0100 # version, formed, members
                 1500000000000000 0100 6e 01 0000 0100 70 00 01 01 1600000000000000
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
-                01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 1b00000000000000 # setup"
+                01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 1b00000000000000 # setup
+                00 0200000000000000 0100 78 01 # scrub, repairs, damage, refilling"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -263,8 +276,8 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 45; // without the setup
-        for len in (0..bytes.len()).filter(|len| ![earlier, earlier + 34, earlier + 35].contains(len)) {
+        let earlier = bytes.len() - 58; // without the setup
+        for len in (0..bytes.len()).filter(|len| ![0, 34, 35, 45, 46, 54, 57].map(|known| earlier + known).contains(len)) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }
         assert_eq!(NodeStatus::decode(&bytes[..earlier]), Ok(NodeStatus { setup: None, ..status(RoleName::Leader) }));

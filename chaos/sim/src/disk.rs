@@ -7,6 +7,7 @@ use std::io;
 use std::ops::Deref;
 use std::rc::Rc;
 
+use data::limits::BLOCK_LEN;
 use data::{Disk, FakeDisk, File, Recovered, SyncStatus};
 use raft::{CoverageMarks, EntryId, HardState, Index, NodeId, Term};
 
@@ -184,6 +185,17 @@ impl WatchedDisk {
         how(&self.disk);
     }
 
+    /// Before `recovered`, on a damaged disk: snapshots may be gone, and the log may have begun anew. The checks of votes and leaders show whether that was safe.
+    pub(crate) fn recovered_from_damage(&self, recovered: &Recovered) {
+        let watch = &mut *self.watch.borrow_mut();
+        watch.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
+        if recovered.entries.is_empty() && recovered.base == recovered.snapshot.unwrap_or_default().meta.last {
+            watch.pending.clear();
+            watch.log = Log { base: recovered.base, entries: VecDeque::new() };
+            (watch.durable_to, watch.hard_state) = (recovered.base.index, recovered.hard_state);
+        }
+    }
+
     /// A new process has read this from the disk. It must be what was durable, with or without the batches whose syncs had not returned.
     pub(crate) fn recovered(&self, node: NodeId, recovered: &Recovered) {
         let watch = &mut *self.watch.borrow_mut();
@@ -355,10 +367,10 @@ impl Header {
     fn decode(bytes: &[u8]) -> Option<Header> {
         let is_batch = HEADER_LEN <= bytes.len()
             && u32_at(bytes, 0) != 0
-            && [0, END_MARK_LEN].iter().any(|mark_len| bytes.len() == HEADER_LEN + u32_at(bytes, 8) + mark_len);
+            && [0, END_MARK_LEN].iter().any(|mark_len| bytes.len() == HEADER_LEN + u32_at(bytes, 8) + (u32_at(bytes, 56) >> 16) + mark_len);
         is_batch.then(|| Header {
             batch_len: (HEADER_LEN + u32_at(bytes, 8)) as u64,
-            is_base: u32_at(bytes, 56) == 1,
+            is_base: bytes[56] == 1,
             entry_count: u32_at(bytes, 12),
             first_index: Index(u64_at(bytes, 16)),
             last_entry_term: Term(u64_at(bytes, 24)),
@@ -393,6 +405,15 @@ struct WatchedFile {
     file: Box<dyn File>,
     path: Rc<str>,
     watch: Rc<RefCell<Watch>>,
+}
+
+impl WatchedFile {
+    fn written(&self, offset: u64, bytes: &[u8]) {
+        // Nothing but batches stands behind the header of a segment.
+        if HEADER_LEN as u64 <= offset && self.path.starts_with("log/") {
+            self.watch.borrow_mut().batch(&self.path, offset, bytes);
+        }
+    }
 }
 
 impl Disk for WatchedDisk {
@@ -454,16 +475,36 @@ impl File for WatchedFile {
         self.file.read_at(offset, buf)
     }
 
+    fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.file.read_direct(offset, buf)
+    }
+
+    /// Writes whole blocks, as a real disk does.
+    fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let mut bytes = parts.concat();
+        let (len, end) = (bytes.len(), offset + bytes.len() as u64);
+        bytes.extend_from_slice(
+            &[0; BLOCK_LEN][..usize::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end).expect("less than a block")],
+        );
+        let outcome = self.file.write_at(offset, &bytes);
+        // A write may fail in the padding, when its batch is complete.
+        let is_complete = |header: Header| {
+            let mut found = vec![0; usize::try_from(header.batch_len).expect("it is in memory")];
+            self.file.read_at(offset, &mut found).is_ok() && bytes.starts_with(&found)
+        };
+        if outcome.is_ok() || Header::decode(&bytes[..len]).is_some_and(is_complete) {
+            self.written(offset, &bytes[..len]);
+        }
+        outcome
+    }
+
     fn size(&self) -> io::Result<u64> {
         self.file.size()
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(offset, bytes)?;
-        // Nothing but batches stands behind the header of a segment.
-        if HEADER_LEN as u64 <= offset && self.path.starts_with("log/") {
-            self.watch.borrow_mut().batch(&self.path, offset, bytes);
-        }
+        self.written(offset, bytes);
         Ok(())
     }
 

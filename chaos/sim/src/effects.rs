@@ -78,6 +78,12 @@ effects! {
     WriteError = "write-error",
     /// A disk was full while its node ran.
     FullDisk = "full-disk",
+    /// Synced data was damaged.
+    Damaged = "damaged",
+    /// A power cut has garbled the sector that was being written.
+    GarbledSector = "garbled-sector",
+    /// A node has repaired its files.
+    Repaired = "repaired",
     /// A data directory was deleted.
     Wiped = "wiped",
     /// An operator's transfer of leadership succeeded.

@@ -29,7 +29,7 @@ impl World {
     pub(crate) fn has_converged(&self) -> bool {
         let everywhere = |host: &Host| {
             let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
-            applied == Some(self.checker.applied_index())
+            applied == Some(self.checker.applied_index()) && host.damage.is_none()
         };
         self.member_change.is_none() && !self.clerks.ledger.levels.is_too_low() && self.clerks.are_idle() && self.members().all(everywhere)
     }
@@ -44,7 +44,12 @@ impl World {
             Some(node) => {
                 let leader = node.leader().map_or("follows no leader".into(), |leader| format!("follows {leader}"));
                 let formed = if node.status().formed { "" } else { ", still forming" };
-                format!("{}, {leader}, applied {}{formed}\n", node.raft(), node.state().last_applied())
+                let damage = if host.damage.is_some() {
+                    format!(", damaged: {}", node.store().damage().unwrap_or("unnoticed"))
+                } else {
+                    String::new()
+                };
+                format!("{}, {leader}, applied {}{formed}{damage}\n", node.raft(), node.state().last_applied())
             }
             None => format!("{} is down\n", host.identity.name),
         };

@@ -3,6 +3,8 @@
 
 mod words; // faults as text
 
+use data::fake::Rot;
+
 use crate::fault_kind::FaultKind;
 use crate::network_plan::LinkQuality;
 
@@ -106,6 +108,8 @@ pub enum Fault {
     },
     /// Another program fills the disk except for `free` bytes, and frees the space later.
     FullDisk { target: Target, free: u64, for_us: u64 },
+    /// A disk damages a file, at a place that `pick` selects. With `down_us` its process is killed first. Skipped if the intact disks would be no majority.
+    Damage { target: Target, rot: Rot, pick: u64, down_us: Option<u64> },
     /// A data directory is deleted and created again. Skipped if the unwiped disks would be no majority any more.
     Wipe { node: usize, down_us: u64 },
     /// An operator asks for a transfer of leadership. `None`: the leader chooses the next one.
@@ -181,6 +185,7 @@ impl Fault {
             Fault::SyncError { .. } => FaultKind::SyncErrors,
             Fault::WriteError { .. } => FaultKind::WriteErrors,
             Fault::FullDisk { .. } => FaultKind::FullDisks,
+            Fault::Damage { .. } => FaultKind::Damage,
             Fault::Wipe { .. } => FaultKind::Wipes,
             Fault::TransferLeader { .. } | Fault::Stop { .. } => FaultKind::Transfers,
             Fault::LoseMachine { .. } => FaultKind::Replacements,

@@ -58,10 +58,12 @@ pub enum FaultKind {
     Upgrades,
     /// A majority is lost for good, and a new cluster is made of the best disk that is left.
     Recoveries,
+    /// Disks of a minority damage synced data, and power cuts garble the sector that is being written.
+    Damage,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 27] = [
+    pub const ALL: [FaultKind; 28] = [
         FaultKind::Kills,
         FaultKind::PowerCuts,
         FaultKind::CrashLoops,
@@ -89,6 +91,7 @@ impl FaultKind {
         FaultKind::Moves,
         FaultKind::Upgrades,
         FaultKind::Recoveries,
+        FaultKind::Damage,
     ];
 
     /// The name in reports and options: `kills`, `power-cuts`.
@@ -121,6 +124,7 @@ impl FaultKind {
             FaultKind::Moves => "moves",
             FaultKind::Upgrades => "upgrades",
             FaultKind::Recoveries => "recoveries",
+            FaultKind::Damage => "damage",
         }
     }
 }

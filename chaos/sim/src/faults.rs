@@ -149,6 +149,7 @@ impl World {
                     self.after(*for_us, Event::Room { node });
                 }
             }
+            Fault::Damage { target, rot, pick, down_us } => self.damage(self.targets(*target)[0], *rot, *pick, *down_us),
             Fault::Wipe { node, down_us } => self.wipe(*node, Some(*down_us), index),
             Fault::TransferLeader { to } => {
                 let to = to.map(|to| self.hosts[self.targets(to)[0]].identity.name.clone());
@@ -257,7 +258,7 @@ impl World {
 
     /// Whether the cluster keeps its data without the disk of this node: a majority of the disks must be left, and all nodes must be members.
     pub(crate) fn may_lose_disk(&self, node: usize) -> bool {
-        let lost = self.hosts.iter().enumerate().filter(|(other, host)| *other != node && host.wiped).count();
+        let lost = self.hosts.iter().enumerate().filter(|(other, host)| *other != node && (host.wiped || host.damage.is_some())).count();
         self.member_change.is_none() && 2 * (lost + 1) < self.hosts.len()
     }
 

@@ -8,6 +8,7 @@ use raft::{DiskId, EntryId, NodeId};
 
 use crate::addresses::Address;
 use crate::clock::Clock;
+use crate::damage::Damage;
 use crate::disk::{Process, WatchedDisk};
 use crate::event::{Death, Event};
 use crate::outgoing::Sent;
@@ -68,6 +69,8 @@ pub(crate) struct Host {
     pub(crate) overtaken: bool,
     /// The disk was wiped: the cluster may have to work without this node.
     pub(crate) wiped: bool,
+    /// Its disk is damaged, or the node is still repairing that.
+    pub(crate) damage: Option<Damage>,
     /// The machine was lost with its disk, and no new one has joined yet.
     pub(crate) is_lost: bool,
     /// It belongs to the cluster that was lost.
@@ -110,7 +113,7 @@ impl Host {
             rng,
             incarnation: 0,
             process: None,
-            program: wire::LEVEL_MAX,
+            program: plan.level_max,
             address: Address::first(node),
             seed: None,
             has_no_power: true,
@@ -131,6 +134,7 @@ impl Host {
             after_sync: None,
             overtaken: false,
             wiped: false,
+            damage: None,
             is_lost: false,
             is_former: false,
             first_incarnation_on_disk: 0,
@@ -146,7 +150,7 @@ impl Host {
     pub(crate) fn set_disk(&mut self, identity: Identity, disk: WatchedDisk) {
         let node = std::mem::replace(&mut self.identity, identity).node;
         self.former_disks.push((node, std::mem::replace(&mut self.disk, disk)));
-        (self.newest_snapshot, self.backup) = (None, None);
+        (self.newest_snapshot, self.backup, self.damage) = (None, None, None);
         (self.wiped, self.is_lost, self.is_former, self.refused, self.is_full) = (false, false, false, false, false);
         self.first_incarnation_on_disk = self.incarnation + 1;
     }

@@ -45,10 +45,16 @@ impl World {
             host.planned_death = Some((Death::Power, host.crash_loop.1));
         }
         let options = Options { max_log_bytes: Some(self.plan.segments_for), ..Options::default() };
+        if host.damage.is_some() {
+            host.former_disks.push((host.identity.node, host.disk.copy()));
+        }
         let (store, recovered) = match Store::open(host.disk.clone(), &host.identity, options) {
             Ok(opened) => opened,
             Err(error) => return self.recovery_failed(node, &NodeError::Snapshot(error)),
         };
+        if host.damage.is_some() {
+            host.disk.recovered_from_damage(&recovered);
+        }
         host.disk.recovered(host.identity.node, &recovered);
         let config = NodeConfig {
             identity: host.identity.clone(),
@@ -110,13 +116,17 @@ impl World {
     }
 
     fn crash_disk(&mut self, node: usize, death: Death) {
+        let garbles = death == Death::Power && self.may_garble(node);
         let host = &mut self.hosts[node];
         match death {
             Death::Process => host.disk.crash(FakeDisk::kill),
             Death::Power => {
                 let lost_before = host.disk.lost_sectors();
                 let seed = host.disk_rng.u64(..);
-                host.disk.crash(|disk| disk.crash(seed));
+                host.disk.crash(|disk| match garbles {
+                    true => self.report.effects[Effect::GarbledSector] += u64::from(disk.crash_garbling(seed)),
+                    false => disk.crash(seed),
+                });
                 self.report.effects[Effect::LostSector] += host.disk.lost_sectors() - lost_before;
             }
         }
@@ -227,6 +237,7 @@ impl World {
             return;
         }
         self.turn(node, TurnKind::Timer);
+        self.check_repaired(node);
         self.serve_links(node);
         self.next_tick(node, incarnation);
     }
@@ -355,6 +366,7 @@ impl World {
         for event in events {
             match event {
                 NodeEvent::Installed { .. } => self.report.installs += 1,
+                NodeEvent::Disk(data::Notice::Repaired) => self.report.effects[Effect::Repaired] += 1,
                 NodeEvent::Formed => self.formed = true,
                 NodeEvent::Refused { node: peer, refused } => {
                     let Some(peer) = self.place_of(node, peer) else { continue };
@@ -475,6 +487,7 @@ impl World {
                 self.report.effects[Effect::WriteError] += 1;
                 (Death::Process, host.error_down_us)
             }
+            _ if host.damage.is_some() && error.needs_restart() => (Death::Process, 100 * TURN_US),
             _ => broken(FailureKind::Safety, "a node stops only when its disk fails", format!("n{}: {error}", node + 1)),
         };
         self.kill(node, death, Some(down_us));

@@ -19,6 +19,7 @@ mod cluster; // a cluster that a script controls, without random faults
 mod connection; // the data in transit between a client and a node
 mod connections; // connections between clients and nodes
 mod contents; // the contents of keys and values
+mod damage; // bad disks, and whether they are repaired
 mod disk; // a disk, and which log entries would survive a power cut
 mod effects; // counts the effects of faults
 mod end; // checks at the end of a run

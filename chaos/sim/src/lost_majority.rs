@@ -31,7 +31,7 @@ const OVERLAP_US: u64 = 500_000;
 impl World {
     /// Loses the first machines of `order`, a majority. After `down_us` the operator makes a new cluster.
     pub(crate) fn lose_majority(&mut self, order: &[usize], down_us: u64, come_back: bool) {
-        let is_member = |host: &crate::host::Host| !host.wiped && !host.refused && !host.is_lost;
+        let is_member = |host: &crate::host::Host| !host.wiped && host.damage.is_none() && !host.refused && !host.is_lost;
         if !self.formed || self.member_change.is_some() || !self.hosts.iter().all(is_member) {
             return;
         }

@@ -50,6 +50,8 @@ pub struct Plan {
     pub max_data_bytes: Vec<Option<u64>>,
     /// The size of each node's disk until the faults end; `None`: unlimited.
     pub disk_bytes: Vec<Option<u64>>,
+    /// The highest level that the first program of each node supports.
+    pub level_max: u16,
     /// The order in which nodes are chosen for the majority that must serve while the others are in the state of `rest`.
     pub core_order: Vec<usize>,
     /// The state of each node that is not chosen.
@@ -241,6 +243,7 @@ impl Plan {
             disk_bytes: vec![None; node_count],
             core_order,
             rest,
+            level_max: wire::LEVEL_MAX,
             sabotage: false,
         };
         let mut rng = stream(seed, "scale");
@@ -255,6 +258,12 @@ impl Plan {
                     plan.max_data_bytes.fill_with(|| Some(rng.u64(2_000..12_000)));
                 }
             }
+        }
+        if plan.kinds.contains(&FaultKind::Damage) {
+            // The scrub must pass over the whole log before the run ends.
+            let is_long = plan.max_log_bytes == MaxLogBytes::Never;
+            plan.workload.bounds.scrub_ticks = if is_long { 1 } else { rng.u32(1..=10) };
+            plan.workload.bounds.scrub_pause_factor = if is_long { 1 } else { rng.u64(1..=2) };
         }
         plan
     }
@@ -275,10 +284,10 @@ impl Plan {
     fn make_large(&mut self, rng: &mut Rng) {
         self.workload = Workload { cache_count: 0, ..self.workload.clone().large(rng) };
         self.scale_defaults(rng);
-        self.segments_for = 128 << 10;
-        self.disk_bytes.fill(rng.bool().then_some(448 << 10));
+        self.segments_for = 256 << 10;
+        self.disk_bytes.fill(rng.bool().then_some(720 << 10));
         match rng.u32(0..4) {
-            0 => self.disk_bytes[0] = Some(288 << 10),
+            0 => self.disk_bytes[0] = Some(490 << 10),
             1 => self.max_data_bytes[0] = Some(20 << 10),
             2 => {
                 let stop = |at_us| Planned { at_us, fault: Fault::Stop { target: Target::Leader, down_us: 300_000 } };

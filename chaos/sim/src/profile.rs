@@ -33,12 +33,14 @@ pub enum Profile {
     Caches,
     /// All kinds of faults, at a high rate.
     Storm,
+    /// Damaged files and power cuts, with faults of all kinds.
+    Damage,
     /// Steady overwrites of a large state. At most one node lacks space or is stopped, and every write must be done in time.
     Large,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 13] = [
+    pub const ALL: [Profile; 14] = [
         Profile::Default,
         Profile::Calm,
         Profile::Network,
@@ -51,6 +53,7 @@ impl Profile {
         Profile::Registry,
         Profile::Caches,
         Profile::Storm,
+        Profile::Damage,
         Profile::Large,
     ];
 
@@ -69,6 +72,7 @@ impl Profile {
             Profile::Registry => "registry",
             Profile::Caches => "caches",
             Profile::Storm => "storm",
+            Profile::Damage => "damage",
             Profile::Large => "large",
         }
     }
@@ -83,18 +87,25 @@ impl Profile {
         use FaultKind::*;
         let usual = match kind {
             Kills | Cuts | Delays | Clocks => 75,
-            Pauses | Loss | SlowSyncs | PowerCuts | FullDisks | Resets => 50,
+            Pauses | Loss | SlowSyncs | PowerCuts | FullDisks | Resets | Damage => 50,
             Reordering | DegradedLinks | Replays | SyncErrors | CrashLoops | LateTicks | RefusedDials | LateStarts | Transfers => 35,
             WriteErrors | Queues | Replacements | Removals | Moves | Upgrades => 25,
             Wipes | Recoveries => 20,
         };
         let is_networks = matches!(kind, Cuts | Resets | RefusedDials | DegradedLinks | Replays | Loss | Reordering | Delays | Queues);
-        let is_disks =
-            matches!(kind, PowerCuts | CrashLoops | SlowSyncs | SyncErrors | WriteErrors | FullDisks | Wipes | Replacements | Recoveries);
+        let is_disks = matches!(
+            kind,
+            PowerCuts | CrashLoops | SlowSyncs | SyncErrors | WriteErrors | FullDisks | Damage | Wipes | Replacements | Recoveries
+        );
         let rarely = usual / 4;
         match self {
             Profile::Default | Profile::Bank | Profile::Registry | Profile::Caches => usual,
             Profile::Calm | Profile::Large => 0,
+            Profile::Damage => match kind {
+                Damage | PowerCuts => 100,
+                Wipes | Replacements | Removals | Recoveries => rarely,
+                _ => usual,
+            },
             Profile::Storm => 100,
             Profile::Network if is_networks => 80,
             Profile::Network => {

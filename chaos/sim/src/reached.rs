@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-pub const RARE_PATHS: [&str; 48] = [
+pub const RARE_PATHS: [&str; 53] = [
     // Elections.
     "a leader steps down after a slow sync",
     "a leader that no majority answers steps down",
@@ -40,6 +40,11 @@ pub const RARE_PATHS: [&str; 48] = [
     "an unfinished snapshot is removed at start",
     "the installation of a snapshot waits for a save",
     // Disks.
+    "a damaged log is refilled",
+    "a damaged log is set aside",
+    "damage is skipped at start",
+    "the scrub finds a damaged segment",
+    "the scrub finds a damaged snapshot",
     "a segment is recycled",
     "a torn batch is truncated at start",
     "a wiped disk is refused",

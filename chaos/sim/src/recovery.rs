@@ -48,7 +48,7 @@ impl World {
         self.core = match self.formed && !self.plan.kinds.is_empty() {
             // The new member may be needed for a majority.
             true if self.member_change.is_some() => sound.collect(),
-            true => sound.take(self.plan.quorum()).collect(),
+            true => sound.filter(|node| self.hosts[*node].damage.is_none()).take(self.plan.quorum()).collect(),
             false => (0..self.hosts.len()).collect(),
         };
         tell!(self, "the faults are over for {}", self.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", "));

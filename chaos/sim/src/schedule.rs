@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use data::fake::Rot;
 use fastrand::Rng;
 
 use crate::fault::{Cut, Fault, Moment, Planned, Target};
@@ -23,7 +24,7 @@ pub(crate) struct Scope {
 /// The relative frequency of a kind; 0: it is a property of the whole run, not an event.
 fn weight(kind: FaultKind) -> u64 {
     match kind {
-        FaultKind::Kills | FaultKind::Cuts => 8,
+        FaultKind::Kills | FaultKind::Cuts | FaultKind::Damage => 8,
         FaultKind::FullDisks => 6,
         FaultKind::PowerCuts | FaultKind::Pauses | FaultKind::SlowSyncs => 4,
         FaultKind::Resets | FaultKind::DegradedLinks | FaultKind::Replays | FaultKind::Transfers | FaultKind::Upgrades => 4,
@@ -169,12 +170,17 @@ fn draw_one(kind: FaultKind, scope: &Scope, rng: &mut Rng) -> Fault {
             rng.shuffle(&mut order);
             Fault::LoseMajority { order, down_us: rng.u64(10_000..1_000_000), come_back: rng.bool() }
         }
-        FaultKind::Upgrades if rng.u32(0..4) == 0 => Fault::PinLevel { level: rng.bool().then(|| rng.u16(1..=3)) },
+        FaultKind::Upgrades if rng.u32(0..4) == 0 => Fault::PinLevel { level: rng.bool().then(|| rng.u16(1..=wire::LEVEL_MAX + 1)) },
         FaultKind::Upgrades => {
             let mut order: Vec<usize> = (0..node_count).collect();
             rng.shuffle(&mut order);
             order.truncate(if rng.u32(0..3) == 0 { rng.usize(1..=node_count) } else { node_count });
-            Fault::Install { order, level: rng.u16(1..=3), every_us: rng.u64(0..500_000), down_us: rng.u64(10_000..300_000) }
+            Fault::Install {
+                order,
+                level: rng.u16(1..=wire::LEVEL_MAX + 1),
+                every_us: rng.u64(0..500_000),
+                down_us: rng.u64(10_000..300_000),
+            }
         }
         FaultKind::Moves => {
             let mut nodes: Vec<usize> = (0..node_count).collect();
@@ -182,6 +188,12 @@ fn draw_one(kind: FaultKind, scope: &Scope, rng: &mut Rng) -> Fault {
             let count = [1, rng.usize(1..=node_count), node_count][rng.usize(0..3)];
             nodes.truncate(count);
             Fault::Move { nodes, exchange: rng.bool(), down_us: (0..node_count).map(|_| down_us(rng)).collect() }
+        }
+        FaultKind::Damage => {
+            let rot = Rot::ALL[rng.usize(..Rot::ALL.len())];
+            // The watched disk cannot tell what is durable in a file that was cut while it is open.
+            let is_down = rng.bool() || matches!(rot, Rot::Truncated | Rot::Deleted);
+            Fault::Damage { target: somebody(rng), rot, pick: rng.u64(..), down_us: is_down.then(|| down_us(rng) / 4) }
         }
         FaultKind::Wipes => Fault::Wipe { node: rng.usize(0..node_count), down_us: rng.u64(10_000..2_000_000) },
         FaultKind::Loss | FaultKind::Reordering | FaultKind::Delays | FaultKind::Clocks | FaultKind::Queues | FaultKind::LateStarts => {

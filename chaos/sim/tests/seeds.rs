@@ -3,6 +3,7 @@
 
 use effort::share;
 use sim::{Cut, Effect, Fault, LinkQuality, Moment, Plan, Planned, Profile, Report, Rest, Target};
+use wire::LEVEL_MAX;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
 /// As in `chaos`: a simulated second makes thousands of allocations.
@@ -164,6 +165,19 @@ fn run_profile(profile: Profile, minima: &[(Count, u64)]) {
     assert!(is_conclusive, "inconclusive: {:?}", minima.iter().map(|(count, _)| sum(&reports, count)).collect::<Vec<_>>());
 }
 
+#[test]
+fn a_damaged_minority_heals_and_breaks_no_promise() {
+    run_profile(Profile::Damage, &[(|r| r.effects[Effect::Repaired], share(30)), (|r| r.effects[Effect::GarbledSector], 0)]);
+}
+
+/// Shows that the checks can find what protection prevents.
+#[test]
+fn the_files_of_level_2_do_not_survive_damage() {
+    let unprotected = |seed| Plan { level_max: 2, ..Plan::draw(seed, 3, Profile::Damage) };
+    let failure = (1..100).find_map(|seed| sim::run(&unprotected(seed)).err()).expect("no seed fails");
+    run(&Plan::draw(failure.seed, 3, Profile::Damage));
+}
+
 /// Every read of all accounts shows the same total, and the history of all transfers is judged as a whole.
 #[test]
 fn transfers_between_accounts_lose_nothing_under_random_faults() {
@@ -302,11 +316,11 @@ fn a_new_member_gets_another_address_if_the_log_gives_its_own_to_a_refused_one()
 fn the_level_rises_after_the_last_upgrade_and_a_pinned_one_leaves_the_way_back_open() {
     let install = |level| Fault::Install { order: vec![1, 2, 0], level, every_us: 400_000, down_us: 50_000 };
     for seed in 1..=share(10) {
-        let report = run(&story(seed, [(2_000_000, install(3)), (4_000_000, install(2))]));
+        let report = run(&story(seed, [(2_000_000, install(LEVEL_MAX + 1)), (4_000_000, install(LEVEL_MAX))]));
         assert_eq!(report.effects[Effect::LevelRaised], 1, "{report:?}");
         assert!(report.effects[Effect::ProgramTooOld] > 0, "{report:?}");
-        let pin = Fault::PinLevel { level: Some(2) };
-        let report = run(&story(seed, [(1_500_000, pin), (2_000_000, install(3)), (4_000_000, install(2))]));
+        let pin = Fault::PinLevel { level: Some(LEVEL_MAX) };
+        let report = run(&story(seed, [(1_500_000, pin), (2_000_000, install(LEVEL_MAX + 1)), (4_000_000, install(LEVEL_MAX))]));
         assert_eq!((report.effects[Effect::LevelRaised], report.effects[Effect::ProgramTooOld]), (0, 0), "{report:?}");
     }
 }

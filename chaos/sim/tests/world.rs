@@ -72,7 +72,9 @@ fn slow_links_depose_no_leader() {
 
 #[test]
 fn the_calm_profile_injects_no_faults() {
-    assert_eq!(effects(Profile::Calm, 5), Effects::default());
+    let mut effects = effects(Profile::Calm, 5);
+    effects[Effect::Gathered] = 0; // it is no fault
+    assert_eq!(effects, Effects::default());
 }
 
 #[test]

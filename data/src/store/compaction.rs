@@ -12,7 +12,8 @@
 
 use raft::{EntryId, HardState, Index, Terms};
 
-use crate::batch::{self, BatchFields};
+use crate::batch::BatchFields;
+use crate::disk::is_lost;
 use crate::error::{OpenError, StoreError};
 use crate::free_segments::Recycling;
 use crate::garbage::Garbage;
@@ -63,9 +64,17 @@ impl Store {
     }
 
     /// Appends at most `len_max` bytes of a complete snapshot's file to `out`, from `offset` on; none after its end. Returns the length of the file.
-    /// `None`: this snapshot does not exist (any more).
+    /// `None`: this snapshot does not exist (any more), or cannot be read.
     pub fn read_snapshot(&mut self, last: EntryId, offset: u64, len_max: usize, out: &mut Vec<u8>) -> Result<Option<u64>, StoreError> {
-        self.poison_on_error(|store| store.snapshots.read(&mut *store.disk, last, offset, len_max, out))
+        self.poison_on_error(|store| match store.snapshots.read(&mut *store.disk, last, offset, len_max, out) {
+            Err(StoreError::Io { file, source, .. }) if is_lost(&source) => {
+                if store.snapshot().is_some_and(|newest| newest.meta.last == last) {
+                    store.found_in_snapshot(format!("{file}: {source}"));
+                }
+                Ok(None)
+            }
+            read => read,
+        })
     }
 
     /// Keeps this snapshot even if a newer one is taken. `None`: keeps none.
@@ -98,7 +107,7 @@ impl Store {
     /// is not newer than the newest.
     pub fn finish_incoming(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         // Make room for the base batch first: once the snapshot has its name, the installation must succeed.
-        if !self.make_room(batch::BATCH_HEADER_LEN as u64)? {
+        if !self.make_room(self.batch_len(0))? {
             self.poison_on_error(|store| store.snapshots.abort_incoming_for_space(&mut *store.disk))?;
         }
         let finished = self.poison_on_error(|store| store.snapshots.finish_incoming(&mut *store.disk))?;
@@ -124,7 +133,7 @@ impl Store {
         self.hard_state = hard_state;
         self.commit_index = last.index;
         self.sealed = false;
-        Ok(())
+        self.record_reach()
     }
 
     /// Raises the base to `to`, which the newest snapshot must cover. Entries up to there can no longer be read; `trim_slice` deletes their files.
@@ -209,6 +218,7 @@ impl Store {
     pub fn has_unneeded_files(&self) -> bool {
         let unneeded = self.garbage.is_some()
             || !self.snapshots.garbage.is_empty()
+            || self.may_delete_set_aside()
             || self.oldest < self.oldest_needed()
             || self.snapshots.removable().is_some();
         unneeded || self.free.count() > self.free_count_max()
@@ -243,6 +253,7 @@ impl Store {
                     store.snapshots.forget(last);
                     snapshot_path(last)
                 }
+                None if store.may_delete_set_aside() => store.repairs.set_aside.remove(0),
                 None if store.free.count() > store.free_count_max() => {
                     let is_urgent = store.is_disk_full();
                     let failed = |source| StoreError::Io { file: LOG_DIR.to_owned(), what: "removing", source };
@@ -253,7 +264,7 @@ impl Store {
                     let name = store.oldest;
                     store.reader.take_if(|(reader, _)| *reader == name);
                     store.oldest = name.next();
-                    let is_wanted = store.free.count() < store.free_count_max();
+                    let is_wanted = store.free.count() < store.free_count_max() && store.repairs.segment < Some(name);
                     if is_wanted && store.free.try_add(&mut *store.disk, name).map_err(io_error(name, "removing"))? {
                         return Ok(());
                     }
@@ -311,7 +322,7 @@ impl Store {
     /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`: there is none.
     pub fn load_snapshot(&mut self, mut each: impl FnMut(&[u8])) -> Result<Option<SnapshotMeta>, OpenError> {
         let Some(SnapshotInfo { meta, .. }) = self.snapshot() else { return Ok(None) };
-        snapshots::load(&mut *self.disk, self.cluster_id, meta.last, |_, content| each(content)).map(|()| Some(meta))
+        snapshots::load(&mut *self.disk, self.identity.cluster_id, meta.last, |_, content| each(content)).map(|()| Some(meta))
     }
 
     fn snapshot_index(&self) -> Index {

@@ -478,6 +478,7 @@ fn inspect_shows_everything_in_a_healthy_log_and_changes_nothing() {
         lines.push(match record {
             Record::Identity(identity) => format!("{} of {}", identity.name, identity.cluster_id),
             Record::NoIdentity(error) => format!("no identity {error:?}"),
+            Record::Promised(_) | Record::BadCopy(_) => unreachable!("the directory is not protected"),
             Record::Snapshot { file, file_len, state } => format!("{file} {file_len} {state:?}"),
             Record::SnapshotContent(content) => format!("{} bytes of content", content.len()),
             Record::BadSnapshot(error) => format!("bad {error}"),

@@ -6,6 +6,7 @@ mod crashes; // any crash at any step
 mod damage; // what no crash can have done
 mod fake; // the disk itself
 mod lab_cases; // rows T-60 to T-63, T-65 and T-69
+mod protected; // damage that a log survives
 mod recycling; // segments in the files of older ones
 mod running; // reading, sealing, rolling, failing
 mod snapshot_crashes; // any crash at any step of those

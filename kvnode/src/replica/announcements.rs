@@ -17,6 +17,7 @@ use wire::limits::MEMBERS_MAX;
 use wire::peer::PeerFrame;
 
 use crate::outbox::Outbox;
+use crate::replica::roster::Roster;
 use crate::state::members::{Members, when_data_is_lost};
 use crate::state::payload;
 
@@ -30,11 +31,13 @@ pub(crate) struct AnnouncedDisk {
 
 pub(crate) struct Announcements {
     pub(crate) own: PeerHello,
+    /// What this node knew before it lost entries, until it has them again.
+    pub(crate) roster: Option<Roster>,
     /// The last greeting of each peer.
     pub(crate) heard: BTreeMap<NodeId, PeerHello>,
     /// Announcements that this leader has appended in its term.
     pub(crate) announcing: BTreeMap<NodeId, Announce>,
-    /// The last entry that was applied since the start.
+    /// The last entry that was applied or installed since the start.
     pub(crate) applied_index: Index,
     /// Disks in announcements that are not applied yet.
     in_log: BTreeMap<Index, AnnouncedDisk>,
@@ -60,6 +63,7 @@ impl Announcements {
     pub(crate) fn new(own: PeerHello) -> Announcements {
         Announcements {
             own,
+            roster: None,
             heard: BTreeMap::new(),
             announcing: BTreeMap::new(),
             applied_index: Index(0),
@@ -74,6 +78,16 @@ impl Announcements {
     /// The greeting for a peer: `to` is its id when this node dials, `None` in an answer.
     pub(crate) fn hello(&self, to: Option<NodeId>) -> PeerHello {
         PeerHello { to, ..self.own.clone() }
+    }
+
+    /// The roster, if it is newer than the state.
+    pub(crate) fn newer_roster(&self) -> Option<&Roster> {
+        self.roster.as_ref().filter(|roster| self.applied_index < roster.index)
+    }
+
+    /// The newest members that this node knows. `members` are those of the state.
+    pub(crate) fn known<'a>(&'a self, members: &'a Members) -> &'a Members {
+        self.newer_roster().map_or(members, |roster| &roster.members)
     }
 
     /// The newest address for peers that this node knows of a member; `logged` is the one in the log.
@@ -108,6 +122,7 @@ impl Announcements {
     /// Whether the log has neither this start of the member nor a later one, and no other disk of it. The address may be the one in the log: entries that
     /// this node has not applied yet may name another one, at which the member was in between.
     fn is_new_address(&self, members: &Members, node: NodeId, location: &Location) -> bool {
+        let members = self.known(members);
         let may_be_member = members.contains(node) || members.count() == 0;
         let is_logged = members.announced(node).is_some_and(|announced| location.start_number <= announced.start.number);
         may_be_member && !is_logged && self.disk_id(members, node).is_none_or(|disk_id| disk_id == location.disk_id)
@@ -145,6 +160,7 @@ impl Announcements {
 
     /// The last known locations of the other members. Those in the log are included, because the log of a peer may be shorter.
     fn locations(&self, members: &Members) -> BTreeMap<NodeId, Location> {
+        let members = self.known(members);
         let logged = members.iter().filter_map(|(node, ..)| Some((node, Location::logged(members.announced(node)?))));
         let moved = self.moved.iter().map(|(node, location)| (*node, location.clone()));
         logged.chain(moved).filter(|(node, _)| *node != self.own.node).collect()
@@ -205,6 +221,7 @@ impl Announcements {
     /// The id of a member is the index of the entry that added it. If this node has not applied that far, it cannot know the member, but must accept
     /// it all the same: perhaps only both together are a majority.
     pub(crate) fn check(&self, members: &Members, applied: Index, hello: &PeerHello) -> Result<(), Refused> {
+        let (members, applied) = self.newer_roster().map_or((members, applied), |roster| (&roster.members, roster.index));
         if !members.contains(hello.node) {
             if applied.0 < hello.node.0 || members.count() == 0 {
                 return Ok(());
@@ -262,7 +279,8 @@ impl Announcements {
     }
 
     /// A snapshot has replaced the state: returns the greeted peers, to be checked again.
-    pub(crate) fn installed(&mut self) -> Vec<NodeId> {
+    pub(crate) fn installed(&mut self, last: Index) -> Vec<NodeId> {
+        self.applied_index = last;
         self.in_log.clear();
         self.heard.keys().copied().collect()
     }

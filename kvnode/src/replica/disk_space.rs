@@ -22,6 +22,8 @@ use crate::state::State;
 impl Replica {
     /// Measures the disk: once per tick, and in every turn while it is nearly full. If space is short, gives up the files that are only kept for speed.
     pub(super) fn measure_space(&mut self, state: &State) -> Result<(), StoreError> {
+        // A failed attempt says nothing about the next snapshot that becomes due.
+        self.own_snapshot.disk_full = self.lacks_room_for_snapshot(state);
         if self.space.is_none() && !self.ticked || self.config.max_log_bytes == MaxLogBytes::Never {
             return Ok(());
         }

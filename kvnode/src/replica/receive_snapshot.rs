@@ -109,9 +109,10 @@ impl Replica {
         self.store.install(last, HardState { term: self.raft.term(), voted_for: self.raft.voted_for() })?;
         self.raft.install(last, installed.members.membership());
         self.clock.entry(installed.position.time_ms);
+        self.repairs.is_roster_due = true;
         self.digests.restart();
         state.replace(installed, self.config.bounds);
-        for node in self.announcements.installed() {
+        for node in self.announcements.installed(last.index) {
             self.disks_changed(&state.members, Some(node));
         }
         self.disks_changed(&state.members, None);

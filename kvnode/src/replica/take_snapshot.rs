@@ -7,6 +7,7 @@ use data::StoreError;
 use raft::Index;
 
 use crate::config::MaxLogBytes;
+use crate::error::NodeError;
 use crate::event::Event;
 use crate::limits::{LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE, SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US};
 use crate::replica::Replica;
@@ -25,12 +26,25 @@ impl Replica {
         self.own_snapshot.due_bytes += pace * self.store.last_batch_len();
     }
 
+    /// Before a stop: the state in memory may be the only good copy. Returns whether a snapshot must repair damage first, and lets it run at full speed.
+    pub(crate) fn hurry_repair(&mut self, state: &State) -> bool {
+        let can_repair = self.store.damage().is_some() && !self.is_refilling() && !self.own_snapshot.disk_full;
+        let must_wait = can_repair && (self.own_snapshot.taking.is_some() || self.is_snapshot_due(state));
+        self.own_snapshot.slice_due |= must_wait;
+        must_wait
+    }
+
     fn is_log_above_limit(&self, state: &State) -> bool {
         let entries_max = self.config.max_log_entries.or_else(|| self.default_entries_max(state));
-        let (limit, is_default) = (self.config.log_limit(self.store.snapshot()), self.config.max_log_bytes == MaxLogBytes::Default);
+        let limit = self.config.log_limit(self.store.snapshot());
         self.store.log_bytes() > limit
-            || is_default && self.store.base_for_space(limit) > self.raft.snapshot().index
+            || self.base_for_space(limit) > self.raft.snapshot().index
             || entries_max.is_some_and(|max| self.store.log_entries() >= max)
+    }
+
+    /// The limit also holds for the files of the log, in which each batch takes a block. They may take the default size even if the limit is less.
+    fn base_for_space(&self, limit: u64) -> Index {
+        self.store.base_for_space(limit.max(self.config.bounds.log_bytes_default))
     }
 
     /// The default limit of entries. `None`: the operator has set a limit of entries or bytes.
@@ -46,7 +60,8 @@ impl Replica {
         let gained = applied.0.saturating_sub(newest.index.0);
         let is_worth_it = gained > 0 && 2 * gained >= self.store.log_entries();
         let needs_space = self.space.is_some_and(|space| space.wants_snapshot(self.next_snapshot_len(state)));
-        is_worth_it && (needs_space || self.is_log_above_limit(state)) || newest.index <= applied && self.sender.suspects(newest)
+        let repairs = self.sender.suspects(newest) || self.store.is_snapshot_damaged() || newest.index < self.store.repair_index(applied);
+        is_worth_it && (needs_space || self.is_log_above_limit(state)) || newest.index <= applied && repairs
     }
 
     /// Whether `take_slice` has something to do.
@@ -59,7 +74,7 @@ impl Replica {
     }
 
     /// Writes the next slice of the snapshot, or starts one that is due. Returns whether it is complete.
-    pub(crate) fn take_slice(&mut self, state: &mut State) -> Result<bool, StoreError> {
+    pub(crate) fn take_slice(&mut self, state: &mut State) -> Result<bool, NodeError> {
         self.use_newest_snapshot();
         if !self.has_slice_to_take(state) {
             return Ok(false);
@@ -82,6 +97,7 @@ impl Replica {
         };
         let is_small = state.keyspace.data_bytes() < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
         let sliced = if self.own_snapshot.is_written { SliceStatus::End } else { self.write_slice(state, &mut taking, is_small)? };
+        state.check_memory()?;
         // Finish instead of the next slice: by then the disk has most of the data, and the sync is short.
         let is_due = sliced == SliceStatus::End && (is_small || self.own_snapshot.is_written);
         self.own_snapshot.is_written = sliced == SliceStatus::End;
@@ -89,7 +105,8 @@ impl Replica {
             self.snapshot_had_room();
             self.sender.trust(self.clock.now_us);
             self.use_newest_snapshot();
-            return self.compact(state).map(|()| true);
+            self.compact(state)?;
+            return Ok(true);
         }
         self.own_snapshot.taking = Some(taking);
         if !self.store.snapshot_in_progress() {
@@ -153,10 +170,10 @@ impl Replica {
     /// disk space is short, nothing stays.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
         let limit = if self.is_space_short(state) { 0 } else { self.config.log_limit(self.store.snapshot()) };
-        let mut to = self.store.tail_start(limit / 2);
+        let mut to = self.store.tail_start(limit / 2).max(self.base_for_space(limit));
         if self.default_entries_max(state).is_some() {
             let bounds = &self.config.bounds;
-            to = to.max(self.store.tail_start(2 * bounds.log_bytes_default)).max(self.store.base_for_space(limit));
+            to = to.max(self.store.tail_start(2 * bounds.log_bytes_default));
             // Each entry needs 24 bytes of memory, and time at a start.
             to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2)));
         }
@@ -166,7 +183,7 @@ impl Replica {
         {
             to = pinned.index;
         }
-        let to = to.min(self.raft.snapshot().index);
+        let to = to.min(self.raft.snapshot().index).max(self.store.repair_index(self.raft.snapshot().index));
         if self.raft.log().base().index < to {
             self.store.compact(to)?;
             self.raft.compact(to);

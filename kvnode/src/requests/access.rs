@@ -44,6 +44,11 @@ impl Node {
     /// A client has connected, or sends the next request over HTTP. `Err`: no user has its token.
     pub fn identify(&mut self, client: ClientId, credentials: Credentials) -> Result<(), Refused> {
         let Credentials { certificate, token, from } = credentials;
+        if token.is_some() && self.replica.is_refilling() {
+            let missing = self.replica.missing().map_or(String::new(), |missing| format!(". {missing}"));
+            let message = format!("this node does not know the users yet: it has lost entries, and needs a leader that has them{missing}");
+            return Err(Refused { reason: RefusedReason::Loading, message });
+        }
         let name = match &token {
             None => certificate,
             Some(token) if self.awaited_admin().is_some_and(|admin| admin.matches(token)) => Some(FIRST_ADMIN.to_owned()),
@@ -86,7 +91,7 @@ impl Node {
 
     /// Whether tokens can exist, so that clients without a certificate may connect.
     pub fn takes_tokens(&self) -> bool {
-        self.is_restricted()
+        self.is_restricted() || self.replica.is_refilling()
     }
 
     /// Whether access is restricted.
@@ -267,6 +272,11 @@ impl Node {
     /// The token of `kvnode init --admin-token-file`, until there is an admin.
     fn awaited_admin(&self) -> Option<TokenHash> {
         self.replica.config.first_admin.filter(|_| !self.state.users.are_enforced())
+    }
+
+    /// Whether the file `first-admin` is still needed.
+    pub(crate) fn awaits_first_admin(&self) -> bool {
+        self.awaited_admin().is_some() && !self.replica.is_refilling()
     }
 
     /// Logs the admin that `kvnode init --admin-token-file` has named, as soon as the level allows it.

@@ -57,6 +57,9 @@ impl Scans {
         clock: &ClusterClock,
     ) -> Reply {
         let id = keyspace.open_view(position, &range.from, range.to.as_deref());
+        if !range.keys_only {
+            keyspace.check_view(id, range.from.is_empty() && range.to.is_none() && range.limit.is_none());
+        }
         self.open.insert(id, Scan { client, range: range.clone(), left: range.limit, age_ms, last_used_us: clock.now_us });
         self.next(keyspace, client, id.0, clock)
     }

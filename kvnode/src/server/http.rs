@@ -77,6 +77,9 @@ impl Server {
             let identify = |credentials| node.identify(client_id(key), credentials);
             match error_limits.check(from, token.as_ref(), takes_tokens, now, identify) {
                 Ok(()) => connection.greeting_slot = None,
+                Err(wire::Refused { reason: wire::RefusedReason::Loading, message }) => {
+                    task = Some(Task::Respond(Response::text("503 Service Unavailable", message).with("Retry-After: 1")));
+                }
                 Err(refused) => {
                     task =
                         Some(Task::Respond(Response::text("401 Unauthorized", refused.message.clone()).with("WWW-Authenticate: Bearer")));

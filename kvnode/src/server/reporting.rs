@@ -1,5 +1,6 @@
 //! What the node has noticed, in words for an operator: log lines, and the status line of systemd.
 
+use data::Notice;
 use raft::RoleName;
 use wire::PeerHello;
 
@@ -33,6 +34,18 @@ impl Server {
                     );
                 }
                 Event::Refused { .. } => {} // logged when its connections are closed
+                Event::Disk(Notice::TailCut { segment, offset }) => {
+                    tracing::warn!(
+                        "{segment}: the bytes from offset {offset} on are no whole batch, and were cut off as an unfinished write"
+                    );
+                }
+                Event::Disk(Notice::Damaged(damage)) => tracing::warn!("damage found, repairing it: {damage}"),
+                Event::Disk(Notice::Repaired) => tracing::info!("the damage is repaired"),
+                Event::Refilling(missing) => tracing::warn!(
+                    "{missing}. This node serves no clients until a leader has sent them again, and keeps the damaged files until then. If there is \
+                     no leader, start the other members; `kvcli doctor` says more"
+                ),
+                Event::Refilled => tracing::info!("all lost entries were received again"),
                 Event::DiskFull => {
                     tracing::warn!("the disk is full: as leader this node hands over, or refuses writes that add data");
                 }

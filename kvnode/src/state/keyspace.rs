@@ -1,6 +1,8 @@
 //! The map of keys with their leases, and what each operation does to it. Applying never fails: a lost cas is a reply, the same on every
 //! node. It knows nothing of raft, sessions or sockets.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crc32c::{crc32c, crc32c_append};
@@ -35,6 +37,9 @@ pub(crate) struct Keyspace {
     data_bytes: u64,
     /// Sum of the digests of all slots.
     slots_digest: u64,
+    /// The views whose values are checked. For one of all keys: the sum of the digests that are still to be read.
+    checked_views: BTreeMap<ViewId, Option<u64>>,
+    is_rotten: Cell<bool>,
     /// The highest version that any deleted key had. New keys start above it. Otherwise a deleted and recreated key would repeat its versions, and a
     /// `cas` that expects version 1 would overwrite a value that its client has never seen.
     deleted_version_max: u64,
@@ -94,7 +99,29 @@ impl Keyspace {
 
     /// `now_ms` is the cluster time, for the remaining time of its lease.
     pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<Value> {
-        self.map.get(key).map(|slot| self.value(slot, now_ms))
+        self.checked(key).map(|slot| self.value(slot, now_ms))
+    }
+
+    fn checked(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
+        self.map.get(key).inspect(|slot| self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum))
+    }
+
+    /// Whether a read has found that a key or a value differs from what was written.
+    pub(crate) fn is_rotten(&self) -> bool {
+        self.is_rotten.get()
+    }
+
+    /// Checks what is read from a view that was just opened: each value, and if it `is_whole` also keys and versions.
+    pub(crate) fn check_view(&mut self, id: ViewId, is_whole: bool) {
+        self.checked_views.insert(id, is_whole.then_some(self.slots_digest));
+    }
+
+    /// Changes a value or a version as bad memory would.
+    #[cfg(test)]
+    pub(crate) fn rot(&mut self, key: &[u8], added: &[u8], version_change: u64) {
+        self.map.write(key, |old| {
+            old.map(|old| Slot { version: old.version ^ version_change, ..old.with(NewValue { kept_len: 0, added }) }).unwrap()
+        });
     }
 
     fn value(&self, Slot { value, version, modified, lease, .. }: Slot<&[u8]>, now_ms: u64) -> Value {
@@ -113,15 +140,30 @@ impl Keyspace {
 
     /// Opens a view of all keys, for a snapshot.
     pub(crate) fn open_whole(&mut self, position: Index) -> ViewId {
-        self.views.open_whole(position)
+        let id = self.views.open_whole(position);
+        self.check_view(id, true);
+        id
     }
 
     /// Continues to read a view until `take` has enough; see `Views::read`.
     pub(crate) fn read_view(&mut self, id: ViewId, any: bool, mut take: impl FnMut(&[u8], Slot<&[u8]>, &Leases) -> bool) -> Option<Slice> {
-        self.views.read(id, &self.map, any, |key, slot| take(key, slot, &self.leases))
+        let (mut check, is_rotten) = (self.checked_views.remove(&id), self.is_rotten.get_mut());
+        let slice = self.views.read(id, &self.map, any, |key, slot| {
+            if let Some(left) = &mut check {
+                *is_rotten |= crc32c(slot.value) != slot.checksum;
+                *left = left.map(|left| left.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len())));
+            }
+            take(key, slot, &self.leases)
+        })?;
+        match check {
+            Some(left) if slice.is_last => *is_rotten |= left.is_some_and(|left| left != 0),
+            _ => self.checked_views.extend(check.map(|left| (id, left))),
+        }
+        Some(slice)
     }
 
     pub(crate) fn close_view(&mut self, id: ViewId) {
+        self.checked_views.remove(&id);
         self.views.retire(id);
     }
 
@@ -350,7 +392,7 @@ impl Keyspace {
         match condition {
             Condition::Absent => slot.is_none(),
             Condition::Present => slot.is_some(),
-            Condition::Value(value) => slot.is_some_and(|slot| slot.value == value),
+            Condition::Value(value) => self.checked(key).is_some_and(|slot| slot.value == value),
             Condition::Version(version) => slot.is_some_and(|slot| slot.version == version),
             Condition::UnchangedSince(position) => slot.is_some_and(|slot| slot.modified <= position),
             Condition::Locked(_) => unreachable!("it is about a lock"),
@@ -364,7 +406,7 @@ impl Keyspace {
 
     /// The number under `key`, plus `amount`.
     fn sum(&self, key: &[u8], amount: i64) -> Result<i64, WriteError> {
-        let number = self.map.get(key).map_or(Some(0), |slot| number_in(slot.value)).ok_or(WriteError::NotANumber)?;
+        let number = self.checked(key).map_or(Some(0), |slot| number_in(slot.value)).ok_or(WriteError::NotANumber)?;
         number.checked_add(amount).ok_or(WriteError::Overflow)
     }
 

@@ -145,7 +145,7 @@ fn a_node_at_another_nodes_address_is_refused() {
 }
 
 #[test]
-fn a_damaged_log_ends_with_65_and_names_file_and_offset() {
+fn a_sole_voter_that_has_lost_entries_ends_with_65_and_says_which() {
     let mut cluster = Cluster::start(1);
     for count in 0..20 {
         cluster.kvcli(["put", "k", &format!("value-{count}")]).expect_code(0);
@@ -165,14 +165,9 @@ fn a_damaged_log_ends_with_65_and_names_file_and_offset() {
     let damaged = damaged.expect("the value is in the log");
     let file = Path::new(&damaged).file_name().expect("a name").to_string_lossy().into_owned();
     let before = contents(&log);
-    let ran = run(&cluster.nodes[0].data_dir.clone(), &[]).expect_code(65).expect_says(&[&file, "offset"]);
-    // The directory does not say which members the cluster has now, so there is advice for both cases. Its commands must exist.
-    let said = format!("{ran}");
-    let advised: Vec<&str> = said.split("kvcli ").skip(1).filter_map(|rest| rest.split([' ', '`']).next()).collect();
-    assert_eq!(advised, ["member", "load"], "{said}");
-    for command in advised {
-        Ran::kvcli([command, "--help"]).expect_code(0);
-    }
+    let ran = run(&cluster.nodes[0].data_dir.clone(), &[]).expect_code(65);
+    let ran = ran.expect_says(&[&file, "offset", "Positions ", " are missing", "only voter", "`kvnode restore`"]);
+    assert!(!ran.to_string().contains("member replace"), "no member could help: {ran}");
     assert_eq!(contents(&log), before, "a refusal changes nothing\n{ran}");
 }
 

@@ -75,23 +75,19 @@ fn systemd_restarts(machine: &Machine, name: &str, signal: &str) {
 }
 
 #[test]
-fn a_service_with_a_damaged_log_is_not_restarted_and_names_the_damage() {
-    if host::lacks("systemd", "a_service_with_a_damaged_log_is_not_restarted_and_names_the_damage") {
+fn a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage() {
+    if host::lacks("systemd", "a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage") {
         return;
     }
     let machine = Machine::with_services();
     machine.run(&format!("{KVCLI} put city Turin; systemctl stop kvnode@n1"));
-    // Changes a byte of an entry in the middle of the log.
-    machine.run(
-        "cd /var/lib/kvnode/n1/log; file=$(grep -l Turin *); at=$(grep -abo Turin $file | head -n 1 | cut -d: -f1)
-        printf X | dd of=$file bs=1 seek=$at conv=notrunc status=none; kvcli --endpoints 10.0.0.2 put city Rome",
-    );
+    machine.run("truncate -s 0 /var/lib/kvnode/n1/promised*; kvcli --endpoints 10.0.0.2 put city Rome");
     let ran = machine.try_run("systemctl start kvnode@n1").expect("systemctl runs");
     ran.expect_code(1);
     let ended = ["ActiveState", "ExecMainStatus", "NRestarts"].map(|property| machine.property("kvnode@n1", property));
     assert_eq!(ended, ["failed", "65", "0"], "nothing mends itself by starting again");
     let journal = machine.run("journalctl --quiet --output=cat --priority=err --unit=kvnode@n1");
-    assert!(journal.contains("/var/lib/kvnode/n1/log"), "{journal}");
+    assert!(journal.contains("/var/lib/kvnode/n1/promised"), "{journal}");
     assert_eq!(machine.run("kvcli --endpoints 10.0.0.2 get city"), "Rome", "the others serve");
 }
 
@@ -105,7 +101,7 @@ fn the_commands_for_operators_work_on_the_installed_package() {
     // In one shell, as an operator would. `apt` asks nothing, because it has no terminal.
     let commands = operate_md()[2..].concat();
     let text = machine.run(&format!("unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1", commands.replace('\'', r"'\''")));
-    for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "level 2 ", "exit code 5"] {
+    for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "level 3 ", "exit code 5"] {
         assert!(text.contains(words), "no {words:?} in\n{text}");
     }
 }

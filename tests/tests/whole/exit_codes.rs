@@ -238,7 +238,7 @@ fn kvnode_exits_0_64_65_74_and_78() {
 }
 
 #[test]
-fn kvnode_exits_65_when_it_finds_damage_while_it_runs() {
+fn kvnode_does_not_exit_when_it_can_repair_damage() {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args = ["--max-log-bytes=-1"].map(String::from).into();
     cluster.start_all_calm(CALM_TICKS); // or another might lead, whose disk is well
@@ -259,12 +259,10 @@ fn kvnode_exits_65_when_it_finds_damage_while_it_runs() {
     });
     assert_eq!(damaged.count(), 1);
     cluster.start_node(behind);
-    assert_eq!(cluster.wait_end(leader).code(), Some(65), "{}", cluster.log(leader));
-    let log = cluster.log(leader);
-    for word in ["log/", "offset", "is damaged", "kvcli member replace "] {
-        assert!(log.contains(word), "{word}\n{log}");
-    }
-    // The other two are a majority, and hold all entries.
+    wait_until("the leader has healed", WAIT_MAX, || cluster.log(leader).contains("the damage is repaired"));
+    cluster.wait_equal();
+    assert!(cluster.log(leader).contains("damage found, repairing it: log/"), "{}", cluster.log(leader));
+    cluster.kvcli(["doctor"]).expect_says(&["within a day: 1"]);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     assert!(client.get("k") == Ok(Some(b"00000023".repeat(1 << 17))));
 }

@@ -114,13 +114,13 @@ fn a_running_node_and_a_missing_or_damaged_directory_are_refused_with_the_reason
     for args in [&action[..], &[]] {
         recover(&[&place::directory().path().join("n9")], args).expect_code(78).expect_says(&["n9 was never initialised"]);
     }
-    let segment = dir.join("log/0000000000000001.seg");
-    let mut bytes = std::fs::read(&segment).expect("the first segment");
+    let segment = dir.join("log/0000000000000002.seg");
+    let mut bytes = std::fs::read(&segment).expect("the first protected segment");
     let at = bytes.windows(8).position(|window| window == b"value-10").expect("it is in the log");
     bytes[at] ^= 1;
     std::fs::write(&segment, &bytes).expect("damaged");
     for args in [&action[..], &[]] {
-        recover(&[&dir], args).expect_code(65).expect_says(&["0000000000000001.seg", "offset"]);
+        recover(&[&dir], args).expect_code(65).expect_says(&["0000000000000002.seg", "offset"]);
         assert_eq!(std::fs::read(&segment).expect("it is there"), bytes, "nothing was changed");
     }
 }

@@ -234,6 +234,8 @@ fn start_with(change: impl Fn(&mut Vec<u8>)) -> (i32, String) {
     let mut cluster = cluster(1, "4KiB");
     put_all(&cluster, 0..60, "v");
     assert!(snapshot_index(&cluster, 0) > 10);
+    let early_segment = cluster.nodes[0].data_dir.join("log/0000000000000002.seg");
+    tests::wait_until("the log alone is not enough", WAIT_MAX, || !early_segment.exists());
     let path = snapshot_file(&cluster, 0);
     assert!(cluster.terminate(0).success());
     let mut bytes = std::fs::read(&path).expect("it can be read");
@@ -258,7 +260,7 @@ fn a_damaged_snapshot_ends_with_65_and_names_file_offset_and_what_to_do() {
         });
         assert_eq!(code, 65, "{what}: {log}");
         let last = log.lines().last().unwrap_or_default();
-        assert!(last.contains("/snapshot/") && last.contains("offset") && last.contains("`kvcli load FILE`"), "{what}: {last}");
+        assert!(last.contains("/snapshot/") && last.contains("offset") && last.contains("`kvnode restore`"), "{what}: {last}");
     }
 }
 
@@ -312,8 +314,10 @@ fn a_damaged_snapshot_on_the_disk_of_the_leader_is_refused_and_taken_again() {
     cluster.start_node(victim);
     cluster.wait_equal();
     let log = wait_caught_up(&cluster, victim);
-    let refused = log.lines().find(|line| line.contains("cannot be used")).unwrap_or_else(|| panic!("it was taken for good: {log}"));
-    assert!(refused.contains("offset") && refused.contains(&cluster.nodes[leader].name), "{refused}");
+    match log.lines().find(|line| line.contains("cannot be used")) {
+        Some(refused) => assert!(refused.contains("offset") && refused.contains(&cluster.nodes[leader].name), "{refused}"),
+        None => assert!(cluster.log(leader).contains("damage found"), "unless the scrub was first, it was taken for good: {log}"),
+    }
     check_all(&cluster, 0..200, "second");
 }
 

@@ -1,5 +1,8 @@
 //! The disks of a scripted cluster.
 
+use data::fake::Rot;
+use data::limits::BLOCK_LEN;
+
 use super::{Cluster, said};
 use crate::disk::WatchedDisk;
 use crate::failure;
@@ -29,6 +32,19 @@ impl Cluster {
         let (host, sync_us) = (&mut self.world.hosts[node], 1000 * sync_ms);
         host.disk_plan = DiskPlan { sync_us_min: sync_us, sync_us_max: sync_us, ..DiskPlan::instant() };
         host.disk.hold_syncs(host.disk_plan.takes_time());
+    }
+
+    /// Damages every file that contains this text: so many blocks from that place on.
+    pub fn damage(&mut self, node: usize, text: &[u8], rot: Rot, blocks: usize) {
+        let host = &mut self.world.hosts[node];
+        let disk = host.disk.fork();
+        for path in disk.files() {
+            if let Some(offset) = disk.content(&path).and_then(|content| content.windows(text.len()).position(|bytes| bytes == text)) {
+                (0..blocks).for_each(|block| host.disk.rot(&path, offset + block * BLOCK_LEN, rot, 1));
+                host.damage.get_or_insert_default();
+            }
+        }
+        assert!(host.damage.is_some(), "no file has the text");
     }
 
     /// A copy of the data directory, made while the node may run.

@@ -93,6 +93,10 @@ impl Display for Fault {
                 write!(f, "a write of {target} fails after {after_writes} others, down for {}", Ms(*down_us))
             }
             Fault::FullDisk { target, free, for_us } => write!(f, "{free} bytes left on the disk of {target} for {}", Ms(*for_us)),
+            Fault::Damage { target, rot, down_us: None, .. } => write!(f, "damage a file of {target} ({rot:?})"),
+            Fault::Damage { target, rot, down_us: Some(down_us), .. } => {
+                write!(f, "kill {target} and damage a file ({rot:?}), down for {}", Ms(*down_us))
+            }
             Fault::Wipe { node, down_us } => write!(f, "wipe the directory of n{}, down for {}", node + 1, Ms(*down_us)),
             Fault::TransferLeader { to: Some(to) } => write!(f, "transfer leadership to {to}"),
             Fault::TransferLeader { to: None } => f.write_str("transfer leadership to any node"),

@@ -1,6 +1,7 @@
 //! Situations that once caused failures, in a simulated cluster. All its checks are made at every step.
 
 mod caches; // keys that clients read from memory
+mod damage; // files that have lost bytes
 mod disks; // slow and full ones
 mod formation; // first elections, and wiped disks
 mod requests; // writes and reads that wait

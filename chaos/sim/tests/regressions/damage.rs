@@ -1,0 +1,120 @@
+//! A node repairs damaged files, and breaks no promise meanwhile.
+
+use data::fake::Rot;
+use sim::Cluster;
+use wire::health::{Context, findings};
+use wire::{Op, Reply, Request};
+
+use crate::cluster;
+
+const VALUE: &[u8] = b"acknowledged";
+
+/// The leader and `holder` have acknowledged `VALUE`. The third node is down, and lacks it. Returns them in this order.
+fn held_by_two() -> (Cluster, [usize; 3]) {
+    let mut cluster = cluster();
+    let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
+    let (holder, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.crash(behind);
+    cluster.done(clerk, Op::Put { key: b"k", value: VALUE }.into());
+    cluster.run_for_ms(500);
+    (cluster, [leader, holder, behind])
+}
+
+/// Then the leader is lost, too, and the holder restarts with damage.
+fn without_source(rot: Rot) -> (Cluster, [usize; 3]) {
+    let (mut cluster, nodes @ [leader, holder, _]) = held_by_two();
+    cluster.crash(leader);
+    cluster.crash(holder);
+    cluster.damage(holder, VALUE, rot, 1);
+    cluster.start(holder);
+    (cluster, nodes)
+}
+
+fn found(cluster: &Cluster, node: usize) -> String {
+    findings(&cluster.status(node), Context { entries_behind: 0, absent: &[], now_s: 0 }).iter().map(ToString::to_string).collect()
+}
+
+fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
+    let is_done = |cluster: &mut Cluster| cluster.status(node).setup.is_some_and(|setup| setup.repairs == repairs);
+    assert!(cluster.run_until(30_000, is_done), "{}", cluster.describe());
+    assert_eq!(cluster.peek(node, b"k").expect("it was acknowledged").value, VALUE);
+}
+
+#[test]
+fn a_node_without_an_intact_source_waits_and_says_what_is_missing() {
+    for rot in Rot::ALL {
+        let (mut cluster, [leader, holder, behind]) = without_source(rot);
+        cluster.start(behind);
+        cluster.run_for_ms(3_000);
+        assert_eq!(cluster.leader(), None, "{rot:?}");
+        assert!(found(&cluster, holder).contains("waits for a leader that has them. Positions 1 to "), "{}", found(&cluster, holder));
+        cluster.start(leader);
+        wait_repaired(&mut cluster, holder, 1);
+        cluster.agree(b"x", 3);
+    }
+}
+
+#[test]
+fn the_loss_of_the_last_batches_does_not_pass_for_a_torn_write() {
+    let (mut cluster, [_, holder, behind]) = held_by_two();
+    cluster.crash(holder);
+    cluster.damage(holder, VALUE, Rot::ZeroedBlock, 4);
+    cluster.start(holder);
+    assert!(found(&cluster, holder).contains("it has lost entries"));
+    cluster.start(behind);
+    wait_repaired(&mut cluster, holder, 1);
+}
+
+#[test]
+fn a_node_that_refills_serves_no_reads() {
+    let (mut cluster, [_, holder, _]) = without_source(Rot::FlippedBit);
+    let read = cluster.request(holder, Request::GetStale { key: b"k" });
+    cluster.run_for_ms(100);
+    assert!(matches!(cluster.reply(read), Some(Reply::NotLeader { .. })), "{:?}", cluster.reply(read));
+}
+
+#[test]
+fn a_node_that_refills_still_refuses_an_older_copy_of_a_peer() {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    let (damaged, copied) = ((leader + 1) % 3, (leader + 2) % 3);
+    let older = cluster.copy_disk(copied);
+    cluster.crash(copied);
+    cluster.start(copied);
+    cluster.agree(VALUE, 3);
+    cluster.run_for_ms(1_000);
+    (0..3).for_each(|node| cluster.crash(node));
+    cluster.damage(damaged, VALUE, Rot::FlippedBit, 1);
+    cluster.restore_disk(copied, older);
+    cluster.start(damaged);
+    cluster.start(copied);
+    cluster.run_for_ms(1_000);
+    assert!(!cluster.has_connection(damaged, copied) && !cluster.has_connection(copied, damaged));
+}
+
+#[test]
+fn a_leader_that_cannot_read_an_entry_for_a_follower_heals_and_leads_on() {
+    let (mut cluster, [leader, _, behind]) = held_by_two();
+    let (term, clerk) = (cluster.term(leader), cluster.clerk());
+    // More than it keeps in memory.
+    (0..24).for_each(|_| _ = cluster.done(clerk, Op::Put { key: b"large", value: &vec![1; 1 << 20] }.into()));
+    cluster.damage(leader, VALUE, Rot::UnreadableBlock, 1);
+    cluster.start(behind);
+    assert!(cluster.run_until(3_000, |cluster| cluster.peek(behind, b"k").is_some()), "{}", cluster.describe());
+    wait_repaired(&mut cluster, leader, 1);
+    assert_eq!((cluster.leader(), cluster.term(leader)), (Some(leader), term));
+}
+
+#[test]
+fn running_nodes_heal_from_memory_even_if_all_copies_of_a_write_are_damaged() {
+    let (mut cluster, [leader, holder, _]) = held_by_two();
+    for repairs in 1..=3 {
+        assert!(!found(&cluster, leader).contains("keeps damaging"));
+        [leader, holder].into_iter().for_each(|node| cluster.damage(node, VALUE, Rot::FlippedBit, 1));
+        [leader, holder].into_iter().for_each(|node| wait_repaired(&mut cluster, node, repairs));
+    }
+    assert!(found(&cluster, leader).contains("its disk keeps damaging files: 3 repairs"));
+    [leader, holder].into_iter().for_each(|node| cluster.crash(node));
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.agree(b"x", 3);
+}

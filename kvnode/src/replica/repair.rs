@@ -1,0 +1,203 @@
+//! When a node protects its directory, records its promises, and scrubs its files. `data` says how.
+//!
+//! A running node repairs damage with a snapshot of its state: see `take_snapshot`. If a start finds that entries are lost, the node *refills*: raft has a
+//! floor, and the state is an old one until the leader has sent everything again. Meanwhile the node knows its peers from its roster, and serves no clients.
+
+use std::collections::VecDeque;
+
+use data::{Missing, Notice, StoreError};
+use raft::EntryId;
+
+use crate::event::Event;
+use crate::limits::{DAY_US, RECORD_BUSY_US, RECORD_IDLE_US};
+use crate::replica::Replica;
+use crate::replica::roster::Roster;
+use crate::state::State;
+
+/// Below this level a node may be downgraded to a version that cannot read a protected directory.
+pub const PROTECTED_LEVEL: u16 = 3;
+
+#[derive(Default)]
+pub(crate) struct Repairs {
+    /// Members or level have changed since the roster was recorded.
+    pub(super) is_roster_due: bool,
+    recorded_us: u64,
+    scrub_at_us: u64,
+    pass_began_us: Option<u64>,
+    /// When the last pass of the scrub ended.
+    pub(crate) scrubbed_us: Option<u64>,
+    pub(crate) scrub_count: u64,
+    pub(crate) count: u64,
+    /// When the repairs of the last day ended.
+    pub(crate) recent_us: VecDeque<u64>,
+}
+
+impl Replica {
+    /// Call it at the start, if the log is below a floor.
+    pub(crate) fn begin_refill(&mut self, floor: EntryId, roster: Roster) {
+        self.raft.set_floor(Some(floor));
+        self.announcements.roster = Some(roster);
+        // A leader refuses a node that has less than it has acknowledged, unless the node knows that. Only within one term do indexes tell.
+        self.announcements.own.last_entry = if floor.term == self.raft.term() { floor } else { EntryId::end_of(self.raft.term()) };
+        self.events.extend(self.missing().map(Event::Refilling));
+    }
+
+    pub(crate) fn is_refilling(&self) -> bool {
+        self.announcements.roster.is_some()
+    }
+
+    pub(crate) fn missing(&self) -> Option<Missing> {
+        self.raft.floor().map(|floor| Missing { first: self.raft.log().stable_index().next(), floor })
+    }
+
+    /// Ends a refill that is complete, and keeps the roster on disk up to date. Call it when all entries are applied that can be.
+    pub(crate) fn update_roster(&mut self, state: &State) -> Result<(), StoreError> {
+        if self.announcements.roster.take_if(|roster| self.raft.floor().is_none() && roster.index <= state.last_applied().index).is_some() {
+            self.coverage.mark("a damaged log is refilled");
+            self.events.push(Event::Refilled);
+            self.repairs.is_roster_due = true;
+        }
+        let is_newer = self.announcements.roster.as_ref().is_none_or(|roster| roster.index < state.last_applied().index);
+        if is_newer && std::mem::take(&mut self.repairs.is_roster_due) {
+            self.store.set_roster(Roster::encode(state, self.id()))?;
+        }
+        Ok(())
+    }
+
+    /// Call it at the end of each turn.
+    pub(super) fn maintain_protection(&mut self, state: &State) -> Result<(), StoreError> {
+        let (now_us, starts) = (self.clock.now_us, &self.announcements.own.starts);
+        let may_try = !starts.is_empty() && (self.ticked || !self.is_disk_full());
+        if self.store.promised().is_none() && PROTECTED_LEVEL <= state.level.level && may_try {
+            self.store.protect(Roster::encode(state, self.id()), starts.clone())?;
+        }
+        if !self.ticked {
+            return Ok(());
+        }
+        let interval_us = if self.store.needs_seal() { RECORD_BUSY_US } else { RECORD_IDLE_US };
+        if self.store.has_unrecorded_reach() && self.repairs.recorded_us + interval_us <= now_us && !self.store.lacks_descriptors() {
+            self.repairs.recorded_us = now_us;
+            self.store.record_reach()?;
+        }
+        if self.store.promised().is_some() && self.repairs.scrub_at_us <= now_us && !self.store.lacks_descriptors() {
+            self.scrub()?;
+        }
+        // A leader has all committed entries.
+        if self.is_refilling() && self.raft.leader().is_some() && (self.is_disk_full() || self.store.is_space_short()) {
+            self.store.release_set_aside();
+        }
+        if self.raft.log().base().index < self.store.repair_index(self.raft.snapshot().index) {
+            self.compact(state)?;
+        }
+        self.store.advance_repairs()?;
+        self.take_notices();
+        self.repairs.recent_us.pop_front_if(|at_us| *at_us + DAY_US < now_us);
+        Ok(())
+    }
+
+    fn scrub(&mut self) -> Result<(), StoreError> {
+        let (now_us, bounds, repairs) = (self.clock.now_us, &self.config.bounds, &mut self.repairs);
+        let took_us = now_us - *repairs.pass_began_us.get_or_insert(now_us);
+        repairs.scrub_at_us = now_us + u64::from(bounds.scrub_ticks) * self.config.tick_us;
+        if self.store.scrub_slice()? {
+            repairs.scrub_at_us += (bounds.scrub_pause_factor * (took_us + 1_000_000)).min(DAY_US);
+            (repairs.pass_began_us, repairs.scrubbed_us) = (None, Some(now_us));
+            repairs.scrub_count += 1;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn take_notices(&mut self) {
+        for notice in self.store.take_notices() {
+            if notice == Notice::Repaired {
+                self.repairs.count += 1;
+                self.repairs.recent_us.push_back(self.clock.now_us);
+            }
+            self.events.push(Event::Disk(notice));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{AppendOutcome, Index, Message};
+    use wire::{CallId, Op, RefusedReason, Request, Scan, SessionId, TokenHash};
+
+    use super::*;
+    use crate::fixture::Member;
+    use crate::{ClientId, Credentials, NodeError};
+
+    /// The value is longer than the log may be, so a snapshot follows.
+    fn put(leader: &mut Member, key: &[u8]) -> Result<(), NodeError> {
+        write(leader, &Op::Put { key, value: &[1; 200] })
+    }
+
+    fn write(leader: &mut Member, op: &Op<'_>) -> Result<(), NodeError> {
+        let (mut command, seq) = (Vec::new(), leader.node.raft().log().last_index().0);
+        let call = CallId { session: SessionId(seq.into()), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        wire::encode_write(&call, op, &mut command);
+        leader.node.replica.append(&command).unwrap();
+        leader.try_drive()?;
+        let (term, match_index) = (leader.node.raft().term(), leader.node.raft().log().last_index());
+        let reply = Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } };
+        leader.node.peer_message(raft::NodeId(2), reply, &[]).unwrap();
+        leader.tick(1);
+        leader.try_drive().map(drop)
+    }
+
+    fn rotten(value: &[u8], version_change: u64) -> Member {
+        let mut leader = Member::leader();
+        put(&mut leader, b"k").unwrap();
+        leader.node.state.keyspace.rot(b"k", value, version_change);
+        leader
+    }
+
+    #[test]
+    fn what_has_rotted_in_memory_enters_no_snapshot() {
+        for mut leader in [rotten(&[3; 200], 0), rotten(&[1; 200], 4)] {
+            let before = leader.node.store().snapshot();
+            assert!(matches!((0..9).try_for_each(|_| put(&mut leader, b"other")), Err(NodeError::Memory)));
+            assert_eq!(leader.node.store().snapshot(), before);
+        }
+    }
+
+    #[test]
+    fn what_has_rotted_in_memory_reaches_no_client() {
+        let scan = |from| Request::Scan(Scan { stale: true, keys_only: false, from, to: None, limit: None });
+        for (request, value, version_change) in [(Request::GetStale { key: b"k" }, 3, 0), (scan(b"a"), 3, 0), (scan(b""), 1, 4)] {
+            let mut leader = rotten(&[value; 200], version_change);
+            leader.node.request(ClientId(1), 1, request, leader.now_us);
+            assert!(matches!(leader.try_drive(), Err(NodeError::Memory)));
+        }
+    }
+
+    #[test]
+    fn what_has_rotted_in_memory_decides_no_cas() {
+        let cas = Op::Cas { key: b"k", expect: wire::Expect::Value(&[3; 200]), value: b"" };
+        assert!(matches!(write(&mut rotten(&[3; 200], 0), &cas), Err(NodeError::Memory)));
+    }
+
+    #[test]
+    fn a_stop_waits_for_the_snapshot_that_repairs_damage() {
+        let mut leader = Member::leader();
+        (0..9).for_each(|_| put(&mut leader, b"k").unwrap());
+        assert!(leader.node.store().promised().is_some());
+        leader.node.hand_over();
+        (0..70).for_each(|_| leader.tick(0));
+        assert!(!leader.node.hand_over(), "nobody has taken over in time");
+        leader.disk.delete(&data::snapshot_path(leader.node.raft().snapshot()));
+        (0..2).for_each(|_| while !leader.node.replica.store.scrub_slice().unwrap() {});
+        assert!(leader.node.hand_over());
+        leader.drive();
+        assert!(!leader.node.hand_over() && !leader.node.store().is_snapshot_damaged());
+    }
+
+    #[test]
+    fn a_node_that_refills_judges_no_token() {
+        let Member { mut node, .. } = Member::new();
+        let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();
+        node.replica.begin_refill(EntryId::end_of(raft::Term(1)), roster);
+        let refused = node.identify(ClientId(1), Credentials { certificate: None, token: Some(TokenHash([1; 32])), from: None });
+        assert_eq!(refused.map_err(|refused| refused.reason), Err(RefusedReason::Loading));
+    }
+}

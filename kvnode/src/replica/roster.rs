@@ -1,0 +1,42 @@
+//! The members and the level of the cluster, as a node keeps them beside its log. If it loses the log, it still knows its peers and their disks.
+
+use raft::{Index, NodeId};
+use wire::ClusterLevel;
+use wire::image::{ImageHead, Record, decode_record};
+
+use crate::state::State;
+use crate::state::members::Members;
+
+pub(crate) struct Roster {
+    /// The last entry that was applied when it was recorded.
+    pub(crate) index: Index,
+    pub(crate) members: Members,
+    pub(crate) level: ClusterLevel,
+}
+
+impl Roster {
+    /// The index (8 bytes, little-endian), then the head of a snapshot without keys.
+    pub(crate) fn encode(state: &State, me: NodeId) -> data::Roster {
+        let State { members, level, .. } = state;
+        let mut bytes = state.last_applied().index.0.to_le_bytes().to_vec();
+        let (level, formed) = (level.clone(), members.formed());
+        ImageHead {
+            digest: 0,
+            horizon: Index(0),
+            deleted_version_max: 0,
+            session_count: 0,
+            key_count: 0,
+            level,
+            formed,
+            members: members.image(),
+        }
+        .encode(&mut bytes);
+        data::Roster { is_sole_voter: members.membership().is_sole_voter(me), bytes }
+    }
+
+    pub(crate) fn decode(roster: &data::Roster) -> Option<Roster> {
+        let (index, head) = roster.bytes.split_first_chunk()?;
+        let (Record::Head(head), _) = decode_record(head).ok()?? else { return None };
+        Some(Roster { index: Index(u64::from_le_bytes(*index)), members: Members::restored(head.formed, &head.members), level: head.level })
+    }
+}
