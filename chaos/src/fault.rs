@@ -42,9 +42,9 @@ pub(crate) enum ProcessFault {
     CrashLoop,
     /// SIGSTOP.
     Pause,
-    /// A restart, with the last bytes of the records in the newest log segment cut off.
+    /// A restart, with this many bytes cut off the data in one of its files.
     Truncate(u64),
-    /// A restart, with one flipped bit in the newest log segment.
+    /// A restart, with one flipped bit in one of its files.
     Flip,
     /// A restart on a small disk, which is then filled.
     DiskFull,

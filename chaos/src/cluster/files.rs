@@ -46,23 +46,30 @@ impl Cluster {
         };
         match fault {
             ProcessFault::Truncate(_) | ProcessFault::Flip => {
-                let (file, end) = newest_segment(&dir).map_err(cannot("find its log"))?;
-                let bytes = match fault {
-                    ProcessFault::Truncate(count) => count.min(end),
-                    _ => 1,
+                let (file, content) = draw_file(&dir, &mut self.random).map_err(cannot("read its files"))?;
+                let end = data::written_len(&content);
+                let (start, old, bytes) = match fault {
+                    // A truncated file also loses the unused bytes after its data.
+                    ProcessFault::Truncate(count) => {
+                        let start = end.saturating_sub(usize::try_from(count).unwrap_or(end));
+                        (start, content[start..].to_vec(), (end - start) as u64)
+                    }
+                    // Zeros are mostly padding.
+                    _ => {
+                        let used = || (0..end).filter(|at| content[*at] != 0);
+                        let start = used().nth(self.random.usize(..used().count())).expect("it was counted");
+                        (start, vec![content[start]], 1)
+                    }
                 };
-                let offset = if fault == ProcessFault::Flip { self.random.u64(0..end) } else { end - bytes };
-                // A truncated file also loses the zeros behind its last record.
-                let len = if fault == ProcessFault::Flip { offset + 1 } else { file_len(&file).map_err(cannot("read its log"))? };
-                let old = read_range(&file, offset, len).map_err(cannot("read its log"))?;
+                let offset = start as u64;
                 let undo = Undo::PutBack { file: file.clone(), offset, bytes: old.clone() };
                 let step = self.journal.begin(undo.clone()).map_err(cannot("write the undo journal for it"))?;
                 damages.push(Damage { node: at, how: How::Journalled(step, undo) });
                 if fault == ProcessFault::Flip {
                     let turned = old[0] ^ 1 << self.random.u32(0..8);
-                    write_at(&file, offset, &[turned]).map_err(cannot("damage its log"))?;
+                    write_at(&file, offset, &[turned]).map_err(cannot("damage a file"))?;
                 } else {
-                    OpenOptions::new().write(true).open(&file).and_then(|file| file.set_len(offset)).map_err(cannot("cut its log"))?;
+                    OpenOptions::new().write(true).open(&file).and_then(|file| file.set_len(offset)).map_err(cannot("cut a file"))?;
                 }
                 effect.bytes_lost += bytes;
                 effect.down_ms += self.start_after(at)?;
@@ -206,13 +213,14 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node that runs either has a leader or is refused by its peers. Without a majority neither happens, and it counts as accepted.
+    /// Waits until a node that runs has a leader and has repaired its files, or is refused by its peers. Without a majority neither happens, and it counts as accepted.
     fn is_refused(&mut self, at: usize) -> Result<bool, Failure> {
         let deadline = Instant::now() + START_WAIT;
         while Instant::now() < deadline {
             let status = self.clerk()?.status(&self.nodes[at].client_addr);
             if let Ok(status) = status
-                && (status.leader.is_some() || !status.refused.is_empty())
+                && let is_whole = status.setup.is_none_or(|setup| !setup.refilling && setup.damage.is_empty())
+                && (status.leader.is_some() && is_whole || !status.refused.is_empty())
             {
                 return Ok(!status.refused.is_empty());
             }
@@ -249,29 +257,22 @@ fn gone(outcome: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// The segment with the last records, and the offset of their end.
-fn newest_segment(dir: &Path) -> io::Result<(PathBuf, u64)> {
-    let mut segments: Vec<PathBuf> = std::fs::read_dir(dir.join("log"))?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
-    segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
-    segments.sort();
-    for segment in segments.into_iter().rev() {
-        let end = data::written_len(&std::fs::read(&segment)?);
-        if end > 0 {
-            return Ok((segment, end as u64));
+/// A file with data, and its content: a segment, a snapshot, or one of the small files.
+fn draw_file(dir: &Path, random: &mut fastrand::Rng) -> io::Result<(PathBuf, Vec<u8>)> {
+    let mut folders = ["log", "log", "snapshot", ""].map(|folder| dir.join(folder));
+    random.shuffle(&mut folders);
+    for folder in folders.iter().filter(|folder| folder.is_dir()) {
+        let mut files: Vec<PathBuf> = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+        files.sort();
+        random.shuffle(&mut files);
+        for file in files.into_iter().filter(|file| file.is_file()) {
+            let content = std::fs::read(&file)?;
+            if data::written_len(&content) > 0 {
+                return Ok((file, content));
+            }
         }
     }
-    Err(io::Error::new(io::ErrorKind::NotFound, "no segment has any data"))
-}
-
-fn file_len(file: &Path) -> io::Result<u64> {
-    Ok(std::fs::metadata(file)?.len())
-}
-
-fn read_range(file: &Path, from: u64, to: u64) -> io::Result<Vec<u8>> {
-    let len = usize::try_from(to - from).map_err(io::Error::other)?;
-    let mut bytes = vec![0; len];
-    File::open(file)?.read_exact_at(&mut bytes, from)?;
-    Ok(bytes)
+    Err(io::Error::new(io::ErrorKind::NotFound, "no file has any data"))
 }
 
 fn write_at(file: &Path, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -330,15 +331,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_end_where_the_zeros_begin() {
+    fn every_file_with_data_is_drawn() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         std::fs::create_dir(&log).unwrap();
-        assert!(newest_segment(dir.path()).is_err());
-        std::fs::write(log.join("0001.seg"), [1; 100]).unwrap();
+        let mut random = fastrand::Rng::with_seed(1);
+        assert!(draw_file(dir.path(), &mut random).is_err());
+        std::fs::write(dir.path().join("identity"), [1; 100]).unwrap();
         std::fs::write(log.join("0002.seg"), [[2; 50], [0; 50]].concat()).unwrap();
         std::fs::write(log.join("0003.seg"), [0; 100]).unwrap();
-        assert_eq!(newest_segment(dir.path()).unwrap(), (log.join("0002.seg"), 50));
+        let drawn: std::collections::BTreeSet<_> = (0..50).map(|_| draw_file(dir.path(), &mut random).unwrap().0).collect();
+        assert_eq!(drawn, [dir.path().join("identity"), log.join("0002.seg")].into());
         assert_eq!(size_of(dir.path()).unwrap(), 300);
         let other = tempfile::tempdir().unwrap();
         copy(dir.path(), other.path()).unwrap();

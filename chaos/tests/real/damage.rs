@@ -80,29 +80,23 @@ fn a_paused_leader_is_replaced_and_returns_as_a_follower() {
 }
 
 #[test]
-fn a_damaged_log_is_refused_and_put_back() {
-    if lacks("a_damaged_log_is_refused_and_put_back") {
+fn a_node_repairs_flipped_and_truncated_files() {
+    if lacks("a_node_repairs_flipped_and_truncated_files") {
         return;
     }
     let up = Up::start(3);
     for number in 0..20 {
         up.kvcli(&["put", "k", &number.to_string()]).expect_code(0);
     }
-    // The log is synced and sealed: all damage before the seal affects acknowledged entries.
-    for (words, lost) in [("flip n2", 1), ("truncate n3 2000", 2000)] {
-        let injected = up.inject(words);
-        let name = &words.split(' ').nth(1).expect("a name");
-        if injected["over"].is_object() {
-            // Only the last batch was damaged, which was never acknowledged. The node accepts that, so nothing can be restored.
-            assert_eq!(figure(&injected["over"], "bytes_lost"), lost);
-        } else {
-            // It does not start, or its peers refuse it.
-            let node = up.node(name);
-            assert!(node["ended"] == "exit code 65" || node["process"] == "running", "{:#}", up.status());
-            let effect = up.heal();
-            assert_eq!(figure(&effect, "bytes_lost"), lost, "{effect}");
-        }
-        up.wait_healthy();
+    for (name, words) in [("n2", "flip n2"), ("n3", "truncate n3 20000")] {
+        // Damage to unused bytes needs no repair.
+        wait_until("it has repaired something", 4 * WAIT_MAX, || {
+            let injected = up.inject(words);
+            up.chaos(&["heal"]).expect_code(0);
+            up.wait_healthy();
+            let log = std::fs::read_to_string(up.file(&format!("{name}.log"))).expect("a log");
+            injected["over"].is_object() && log.contains("the damage is repaired")
+        });
     }
     assert_eq!(up.kvcli(&["get", "k"]).expect_code(0).stdout, b"19");
 }
