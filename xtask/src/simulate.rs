@@ -8,7 +8,8 @@ use crate::workspace::BUILD_AS_TESTS;
 use crate::{cargo, shell, target_dir};
 
 /// Number of nodes, profile, and share of the time in tenths.
-const PARTS: [(u32, &str, u32); 5] = [(3, "default", 3), (5, "default", 2), (5, "storm", 2), (3, "snapshots", 2), (7, "default", 1)];
+const PARTS: [(u32, &str, u32); 6] =
+    [(3, "default", 3), (5, "default", 2), (5, "storm", 2), (3, "snapshots", 1), (7, "default", 1), (3, "damage", 1)];
 /// The distance between the first seeds of two parts.
 const SEEDS_APART: u64 = 1_000_000_000;
 

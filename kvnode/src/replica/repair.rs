@@ -193,11 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_refills_judges_no_token() {
-        let Member { mut node, .. } = Member::new();
+    fn a_node_that_refills_judges_no_token_and_answers_no_read() {
+        let Member { mut node, .. } = Member::leader();
         let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();
         node.replica.begin_refill(EntryId::end_of(raft::Term(1)), roster);
         let refused = node.identify(ClientId(1), Credentials { certificate: None, token: Some(TokenHash([1; 32])), from: None });
         assert_eq!(refused.map_err(|refused| refused.reason), Err(RefusedReason::Loading));
+        node.request(ClientId(2), 1, Request::GetStale { key: b"k" }, 0);
+        assert!(node.next_answer(|_| usize::MAX).is_none(), "its state may be an old one");
     }
 }

@@ -140,12 +140,13 @@ fn a_timeout_now_message_is_accepted_only_from_the_present_leader() {
 }
 
 #[test]
-fn a_node_below_its_floor_does_not_take_over() {
+fn a_node_below_its_floor_neither_takes_over_nor_campaigns() {
     let mut cluster = led();
     let term = cluster.raft(1).term();
     cluster.input(2, |raft| raft.set_floor(Some(EntryId::end_of(term))));
     cluster.step(2, 1, Message::TimeoutNow { term });
-    assert_eq!(cluster.raft(2).term(), term);
+    cluster.input(2, Raft::campaign);
+    assert_eq!((cluster.raft(2).role(), cluster.raft(2).term()), (RoleName::Follower, term));
 }
 
 #[test]

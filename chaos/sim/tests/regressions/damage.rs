@@ -2,8 +2,8 @@
 
 use data::fake::Rot;
 use sim::Cluster;
+use wire::Op;
 use wire::health::{Context, findings};
-use wire::{Op, Reply, Request};
 
 use crate::cluster;
 
@@ -63,14 +63,6 @@ fn the_loss_of_the_last_batches_does_not_pass_for_a_torn_write() {
     assert!(found(&cluster, holder).contains("it has lost entries"));
     cluster.start(behind);
     wait_repaired(&mut cluster, holder, 1);
-}
-
-#[test]
-fn a_node_that_refills_serves_no_reads() {
-    let (mut cluster, [_, holder, _]) = without_source(Rot::FlippedBit);
-    let read = cluster.request(holder, Request::GetStale { key: b"k" });
-    cluster.run_for_ms(100);
-    assert!(matches!(cluster.reply(read), Some(Reply::NotLeader { .. })), "{:?}", cluster.reply(read));
 }
 
 #[test]
