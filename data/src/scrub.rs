@@ -46,11 +46,13 @@ pub(crate) struct SegmentCheck {
     header: Option<SegmentHeader>,
     /// The offset and the header of a batch, and the checksum of its body so far.
     batch: Option<(u64, BatchHeader, u32)>,
+    /// The batches of a segment without a salt have ended. As at a start, only zeros may follow.
+    expects_zeros: bool,
 }
 
 impl SegmentCheck {
     pub(crate) fn new(name: SegmentName) -> SegmentCheck {
-        SegmentCheck { name, offset: 0, header: None, batch: None }
+        SegmentCheck { name, offset: 0, header: None, batch: None, expects_zeros: false }
     }
 
     /// Checks the next slice of a file of `file_len` bytes. Its batches end within `end`; later ones are not checked. Returns whether the file is finished.
@@ -65,6 +67,11 @@ impl SegmentCheck {
         self.offset = self.offset.max(SEGMENT_HEADER_LEN as u64);
         loop {
             let rest = usize::try_from(self.offset - start).ok().and_then(|at| slice.get(at..)).unwrap_or_default();
+            if self.expects_zeros {
+                let garbage = rest.iter().position(|byte| *byte != 0).map(|at| self.offset + at as u64);
+                self.offset += rest.len() as u64;
+                return garbage.map_or(Ok(size <= self.offset), |offset| damaged(offset, Damage::Gap(BatchDamage::Garbage)));
+            }
             if let Some((offset, header, crc)) = &mut self.batch {
                 let body_end = *offset + BATCH_HEADER_LEN as u64 + u64::from(header.body_len);
                 let part = usize::try_from(body_end - self.offset).ok().and_then(|len| rest.get(..len)).unwrap_or(rest);
@@ -87,7 +94,13 @@ impl SegmentCheck {
             let seed = Seed { cluster_id, segment, offset: self.offset, salt };
             match BatchHeader::decode(bytes, &seed) {
                 Some(header) => self.batch = Some((self.offset, header, seed.checksum(&[]))),
-                None if end.contains(&self.offset) && bytes.starts_with(&salt.number().to_le_bytes()) => return Ok(true),
+                None if end.contains(&self.offset) && bytes.starts_with(&salt.number().to_le_bytes()) => {
+                    if salt.is_set() {
+                        return Ok(true);
+                    }
+                    self.expects_zeros = true;
+                    continue;
+                }
                 None => return damaged(self.offset, Damage::Gap(BatchDamage::Header)),
             }
             self.offset += BATCH_HEADER_LEN as u64;

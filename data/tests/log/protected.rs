@@ -302,6 +302,15 @@ fn a_snapshot_that_ends_early_when_it_is_sent_is_damaged() {
     assert!(log.store.is_snapshot_damaged());
 }
 
+/// Found by seed 10795 of the profile `damage`.
+#[test]
+fn the_scrub_finds_garbage_after_the_batches_of_an_older_format() {
+    let mut log = protected(3);
+    log.disk.rot("log/0000000000000001.seg", 45_000, Rot::GarbledBlock, 1);
+    scrub(&mut log.store);
+    assert!(log.store.damage().is_some());
+}
+
 #[test]
 fn the_bytes_of_promised_are_fixed() {
     let mut log = protected(3);
