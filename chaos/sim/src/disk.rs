@@ -189,6 +189,16 @@ impl WatchedDisk {
     pub(crate) fn recovered_from_damage(&self, recovered: &Recovered) {
         let watch = &mut *self.watch.borrow_mut();
         watch.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
+        // The node may now need a snapshot or a segment whose removal a power cut has undone.
+        if let Some(data::SnapshotInfo { meta, len }) = recovered.snapshot {
+            watch.snapshots.push(Snapshot { index: meta.last.index, path: data::snapshot_path(meta.last), len, is_durable: false });
+        }
+        let known = watch.log.base;
+        if let Some(end) = recovered.entries.iter().position(|meta| meta.id() == known) {
+            let oldest = self.disk.files().iter().map(|path| segment_number(path)).find(|number| *number > 0).unwrap_or(0);
+            recovered.entries[..=end].iter().rev().for_each(|meta| watch.log.entries.push_front((meta.term, oldest)));
+            watch.log.base = recovered.base;
+        }
         if recovered.entries.is_empty() && recovered.base == recovered.snapshot.unwrap_or_default().meta.last {
             watch.pending.clear();
             watch.log = Log { base: recovered.base, entries: VecDeque::new() };
