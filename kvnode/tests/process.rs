@@ -65,11 +65,7 @@ impl Node {
     }
 
     fn wait_for_line(&self, part: &str) {
-        let start = Instant::now();
-        while !std::fs::read_to_string(&self.process.log_file).unwrap().contains(part) {
-            assert!(start.elapsed() < TIMEOUT, "{part:?} was not logged");
-            std::thread::sleep(Duration::from_millis(5)); // sleeps because a file does not signal new lines
-        }
+        wait_until(&format!("{part:?} was not logged"), || std::fs::read_to_string(&self.process.log_file).unwrap().contains(part));
     }
 
     fn resident_kib(&self) -> u64 {
@@ -185,6 +181,14 @@ impl Client {
 
     fn expect_end(&mut self) {
         while self.fill() > 0 {}
+    }
+}
+
+fn wait_until(failure: &str, is_done: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !is_done() {
+        assert!(start.elapsed() < TIMEOUT, "{failure}");
+        std::thread::sleep(Duration::from_millis(5)); // sleeps because files do not signal changes
     }
 }
 
@@ -355,6 +359,8 @@ fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
 fn a_node_without_free_descriptors_still_serves() {
     let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start_by(&dir, with_descriptors(20));
+    // A new node opens files until its directory is protected.
+    wait_until("there is no identity.copy", || dir.path().join("n1/identity.copy").exists());
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
     let peer_addr = node.said_address("peers at ");
