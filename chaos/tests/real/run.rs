@@ -204,7 +204,7 @@ fn every_workload_is_checked() {
     if lacks("every_workload_is_checked") {
         return;
     }
-    // In parallel, because these runs mostly wait.
+    // In parallel, because these runs mostly wait. The summary names a repeated run by its thread.
     thread::scope(|scope| {
         for workload in effort::sample(["register", "cas", "mixed", "bank", "registry", "locks", "cached", "session"]) {
             let named = thread::Builder::new().name(format!("run::every_workload_is_checked ({workload})"));
