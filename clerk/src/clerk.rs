@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use raft::{ClusterId, Index, NodeId};
@@ -16,6 +17,7 @@ use crate::error::ClerkError;
 use crate::overview::{Answers, Overview};
 use crate::reason::{Reason, Tried};
 use crate::token::Token;
+use crate::token_file::read_token;
 pub use crate::transport::Finished;
 use crate::transport::{Transport, micros};
 
@@ -42,11 +44,13 @@ pub struct Options {
     pub tls: Option<Tls>,
     /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this machine.
     pub token: Option<AccessToken>,
+    /// A file with the token, instead of `token`. It is read again for each connection and after each denial, so the token can be rotated.
+    pub token_file: Option<PathBuf>,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { timeout: DEFAULT_TIMEOUT, timeouts: Timeouts::default(), cluster_id: None, tls: None, token: None }
+        Options { timeout: DEFAULT_TIMEOUT, timeouts: Timeouts::default(), cluster_id: None, tls: None, token: None, token_file: None }
     }
 }
 
@@ -445,14 +449,21 @@ impl Clerk {
 /// A core with a new session.
 pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkError> {
     let random = || getrandom::u64().map_err(|error| local("drawing a session")(std::io::Error::other(error.to_string())));
-    Ok(Core::new(CoreConfig {
+    let read = |path: &PathBuf| read_token(path).map_err(|error| std::io::Error::new(error.kind(), format!("{}: {error}", path.display())));
+    let token = options.token_file.as_ref().map(read).transpose().map_err(local("reading the token"))?;
+    let mut core = Core::new(CoreConfig {
         endpoints: endpoints.to_vec(),
         session: SessionId(u128::from(random()?) << 64 | u128::from(random()?)),
         seed: random()?,
         cluster_id: options.cluster_id,
-        token: options.token.clone(),
+        token: token.or_else(|| options.token.clone()),
         timeouts: options.timeouts,
-    }))
+    });
+    // A pipe can be read only once.
+    if let Some(path) = options.token_file.clone().filter(|path| path.is_file()) {
+        core.set_token_source(move || read_token(&path).ok());
+    }
+    Ok(core)
 }
 
 /// An error of this process, not of the cluster.

@@ -18,6 +18,7 @@
 //! Otherwise a client with a round trip longer than the short time would never get an answer.
 
 mod call; // one call in flight
+mod credentials; // the token of the user
 pub(crate) mod ids; // ids of connections and calls
 mod servers; // known servers and their connections
 mod sessions; // sessions and sequence numbers, which make retries safe
@@ -44,6 +45,7 @@ pub use self::timeouts::Timeouts;
 pub use crate::answer::{Answer, Cursor};
 
 use self::call::{Attempt, AttemptKind, Call, Phase};
+use self::credentials::Credentials;
 use self::ids::RequestId;
 use self::servers::{Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
@@ -108,7 +110,7 @@ pub struct CoreConfig {
 #[derive(Debug)]
 pub struct Core {
     timeouts: Timeouts,
-    token: Option<AccessToken>,
+    credentials: Credentials,
     cluster_id: Option<ClusterId>,
     servers: Servers,
     sessions: Sessions,
@@ -129,7 +131,7 @@ impl Core {
     pub fn new(config: CoreConfig) -> Core {
         Core {
             timeouts: config.timeouts,
-            token: config.token,
+            credentials: Credentials { token: config.token, source: None },
             cluster_id: config.cluster_id,
             servers: Servers::new(config.endpoints),
             sessions: Sessions::new(config.session),
@@ -216,13 +218,40 @@ impl Core {
         let buffer = FrameBuffer::new(WELCOME_BODY_LEN_MAX);
         self.servers.get_mut(id).link = Link::Greeting { connection, since_us: now_us, is_left: false, buffer };
         let mut bytes = Vec::new();
-        wire::encode_hello(&Hello::Client { cluster_id: self.cluster_id, token: self.token.clone() }, &mut bytes);
+        let token = self.credentials.current().clone();
+        self.servers.get_mut(id).token.clone_from(&token);
+        wire::encode_hello(&Hello::Client { cluster_id: self.cluster_id, token }, &mut bytes);
         self.actions.push(Action::Send { connection, bytes, call: None });
     }
 
     /// Whether greetings have a token, which must be kept secret.
     pub fn has_token(&self) -> bool {
-        self.token.is_some()
+        self.credentials.token.is_some() || self.credentials.source.is_some()
+    }
+
+    /// Asks `source` for the token of each greeting, and after each denial. A call that was denied with an older token is repeated on a new
+    /// connection.
+    pub fn set_token_source(&mut self, source: impl FnMut() -> Option<AccessToken> + Send + 'static) {
+        self.credentials.source = Some(Box::new(source));
+    }
+
+    /// Whether the token has changed since this server was last greeted.
+    fn has_new_token(&mut self, id: ServerId) -> bool {
+        *self.credentials.current() != self.servers.get(id).token
+    }
+
+    /// How long a server is not dialled again after it has failed. Nodes count wrong tokens, so one is not repeated with every sweep.
+    fn redial_us(&mut self, id: ServerId) -> u64 {
+        match self.servers.get(id).failed {
+            Some((_, Reason::Refused(RefusedReason::NoUser, _))) => {
+                if self.has_new_token(id) {
+                    0
+                } else {
+                    self.timeouts.avoid_us
+                }
+            }
+            _ => self.timeouts.redial_us,
+        }
     }
 
     /// Any number of bytes has arrived.
@@ -361,10 +390,11 @@ impl Core {
             self.servers.get_mut(id).failed_requests += 1;
             self.drop_server(id, Reason::NoReply);
         }
+        let redial_us = self.redial_us(id);
         let server = self.servers.get(id);
         match (&server.link, &server.failed) {
             (Link::Ready { .. }, _) => return self.send(number, id),
-            (Link::Down, Some((at_us, reason))) if !reason.is_silence() && self.now_us < at_us + self.timeouts.redial_us => {
+            (Link::Down, Some((at_us, reason))) if !reason.is_silence() && self.now_us < at_us + redial_us => {
                 let reason = reason.clone();
                 self.with_call(number, |call| call.failed_at(id, reason));
                 self.choosing.insert(number);
@@ -472,6 +502,9 @@ impl Core {
             } else {
                 match wire::decode_welcome(frame) {
                     Ok(Ok(welcome)) => self.welcomed(connection, id, welcome),
+                    Ok(Err(Refused { reason: RefusedReason::NoUser, .. })) if self.has_new_token(id) => {
+                        self.drop_server(id, Reason::OldToken)
+                    }
                     Ok(Err(Refused { reason, message })) => self.drop_server(id, Reason::Refused(reason, message)),
                     Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
                 }

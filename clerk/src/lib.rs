@@ -51,6 +51,7 @@
 
 mod answer; // results of calls
 pub mod ask; // calls and their limits
+mod backoff; // pauses after failures
 pub mod core; // the client without I/O
 mod range; // a range of keys
 mod resolve; // name lookups without blocking
@@ -66,6 +67,7 @@ pub mod overview; // the status of a whole cluster
 pub mod reason; // why a server did not help
 pub mod scan; // reading many keys, page by page
 pub mod token; // settles a write of unknown outcome
+mod token_file; // the secret of a user
 pub mod transaction; // several keys at once, all or nothing
 pub mod watch; // changes of keys, as they happen
 
@@ -83,6 +85,7 @@ pub use range::Range;
 pub use reason::{Reason, Tried};
 pub use scan::Scan;
 pub use token::{Purpose, Token};
+pub use token_file::read_token;
 pub use transaction::Transaction;
 pub use watch::{Follow, Update, Watch, WatchOptions};
 pub use wire::{

@@ -237,6 +237,14 @@ impl Overview {
         tried.collect()
     }
 
+    /// Why this client is refused, if no node tells its status and one has said that a retry cannot help.
+    pub fn refusal(&self) -> Option<&str> {
+        self.rows.iter().filter(|_| self.verdict == Verdict::Unreachable).find_map(|row| match &row.answer {
+            Err(Some(reason @ Reason::Refused(_, message))) if reason.is_refusal() => Some(message.as_str()),
+            _ => None,
+        })
+    }
+
     /// The state and its cause, in one line.
     pub fn headline(&self) -> String {
         let verdict = self.verdict.name();
@@ -260,6 +268,7 @@ impl Overview {
                 let missing = if missing.is_empty() { "its first leader".into() } else { missing.join(", ") };
                 format!("{verdict}: {up}/{voters} voters, waits for {missing}")
             }
+            Verdict::Unreachable if self.refusal().is_some() => format!("{verdict}: this client is refused"),
             Verdict::Unreachable if self.rows.iter().any(|row| row.role() == "loading") => format!("{verdict}: no node serves yet"),
             Verdict::Unreachable => format!("{verdict}: nobody answers"),
         }

@@ -19,6 +19,8 @@ pub enum Reason {
     NoGreeting,
     /// It refused the connection; or its certificate, or that of this client, was refused.
     Refused(RefusedReason, String),
+    /// It refused a token that has been replaced since.
+    OldToken,
     /// It speaks another protocol.
     Garbled(String),
     /// No reply in time.
@@ -47,7 +49,7 @@ pub enum Reason {
 
 impl Reason {
     /// Whether it refuses this client permanently.
-    pub(crate) fn is_refusal(&self) -> bool {
+    pub fn is_refusal(&self) -> bool {
         matches!(self, Reason::Refused(reason, _) if !matches!(reason, RefusedReason::TooManyConnections | RefusedReason::Loading))
     }
 
@@ -74,6 +76,7 @@ impl fmt::Display for Reason {
                 write!(f, "loading its data{details}")
             }
             Reason::Refused(_, message) => write!(f, "refused: {message}"),
+            Reason::OldToken => f.write_str("refused the previous token"),
             Reason::Garbled(why) => write!(f, "does not speak our protocol: {why}"),
             Reason::NoReply => write!(f, "no reply in time"),
             Reason::Closed(why) => write!(f, "connection lost: {why}"),

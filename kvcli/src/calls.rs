@@ -89,9 +89,13 @@ pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     })
 }
 
-/// No server answers.
+/// No server tells its status.
 pub(crate) fn unreachable(settings: &Settings, overview: &Overview) -> Failure {
-    let error = ClerkError::NotDone { endpoints: overview.tried() };
+    let endpoints = overview.tried();
+    let error = match overview.refusal() {
+        Some(message) => ClerkError::Refused { message: message.to_owned(), resume: None, endpoints },
+        None => ClerkError::NotDone { endpoints },
+    };
     Failure::Clerk { hint: hint(&error, settings), error, finish: None }
 }
 

@@ -185,7 +185,9 @@ fn get_many(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), F
 
 fn status(settings: &Settings) -> Result<(), Failure> {
     let overview = clerk(settings)?.health().map_err(plainly)?;
-    say(|out| output::overview(out, settings.mode, Terminal::now(), &overview))?;
+    if overview.refusal().is_none() || matches!(settings.mode, Mode::Json | Mode::Jsonl) {
+        say(|out| output::overview(out, settings.mode, Terminal::now(), &overview))?;
+    }
     match overview.verdict {
         Verdict::Healthy => Ok(()),
         Verdict::Unreachable => Err(calls::unreachable(settings, &overview)),

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io;
 
-use clerk::{ClerkError, Token};
+use clerk::{ClerkError, Reason, Token};
 use nix::sys::signal::Signal;
 
 use crate::escape::escape;
@@ -94,7 +94,11 @@ impl Failure {
             }
         };
         for tried in error.endpoints() {
-            let _ = write!(text, "\n  {}", escape(tried.to_string().as_bytes())); // writing to a String cannot fail
+            let line = match (error, &tried.reason) {
+                (ClerkError::Refused { message, .. }, Reason::Refused(_, said)) if said == message => format!("{}: refused", tried.address),
+                _ => tried.to_string(),
+            };
+            let _ = write!(text, "\n  {}", escape(line.as_bytes())); // writing to a String cannot fail
         }
         if let Some(hint) = hint {
             let _ = write!(text, "\n{hint}");

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clerk::{AccessToken, Options, Tls};
 use text::words::quote;
-use wire::limits::TOKEN_LEN_MAX;
 
 use crate::failure::Failure;
 
@@ -113,7 +112,8 @@ impl TlsFiles {
 
     /// Reads the files, for the options of a clerk.
     pub(crate) fn options(&self) -> Result<Options, Failure> {
-        Ok(Options { tls: self.tls()?, token: self.token.as_deref().map(read_token).transpose()?, ..Options::default() })
+        let token_file = self.token.clone().filter(|path| path.is_file()); // a pipe can be read only once
+        Ok(Options { tls: self.tls()?, token: self.token.as_deref().map(read_token).transpose()?, token_file, ..Options::default() })
     }
 
     /// Which option has named this file.
@@ -139,14 +139,11 @@ impl TlsFiles {
 
 fn read_token(path: &Path) -> Result<AccessToken, Failure> {
     let shown = format!("--token-file {}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::Usage(format!("{shown}: {error}")))?;
+    let token = clerk::read_token(path).map_err(|error| Failure::Usage(format!("{shown}: {error}")))?;
     if let Some(warning) = tls::exposed_key(path) {
         eprintln!("kvcli: warning: {warning}");
     }
-    match text.trim_end() {
-        token if (1..=TOKEN_LEN_MAX).contains(&token.len()) && !token.contains(char::is_whitespace) => Ok(AccessToken(token.to_owned())),
-        _ => Err(Failure::Usage(format!("{shown}: it holds no token, which is one word, as `kvcli user token NAME` prints it"))),
-    }
+    Ok(token)
 }
 
 #[cfg(test)]

@@ -11,9 +11,11 @@ use wire::{ClaimState, Item, LeaseId, LeaseOp, LockOp, Op, Value, WriteOutcome};
 use super::content::{Claim, Content, Memory};
 use crate::answer::Answer;
 use crate::ask::Ask;
+use crate::backoff::Backoff;
 use crate::clerk::Reading;
 use crate::error::ClerkError;
 use crate::range::Range;
+use crate::transport::micros;
 
 /// The shortest pause before an unwanted claim is made again: the writer may write several keys. If most claims soon become unwanted, the pause grows.
 const UNWANTED_PAUSE_US: u64 = 10_000;
@@ -68,6 +70,7 @@ pub struct Upkeep {
     writing: BTreeMap<Vec<u8>, (u32, Index)>,
     /// No new call before this time, except those that end a claim.
     paused_until_us: u64,
+    refusals: Backoff,
     /// When the last claim was requested, and the pause before it.
     claimed_us: u64,
     unwanted_pause_us: u64,
@@ -91,6 +94,7 @@ impl Upkeep {
             needed: Index(0),
             writing: BTreeMap::new(),
             paused_until_us: 0,
+            refusals: Backoff::default(),
             claimed_us: 0,
             unwanted_pause_us: 0,
             is_unwanted: false,
@@ -179,6 +183,7 @@ impl Upkeep {
             (Job::Claim, Ok(Answer::Written(written))) if written.outcome == WriteOutcome::Done => {
                 self.content.claim = Some(Arc::new(Claim { token: written.position, until_us: AtomicU64::new(until_us) }));
                 self.claimed_us = began_us;
+                self.refusals = Backoff::default();
                 self.needed = self.needed.max(written.position);
                 if self.content.position == Index(0) {
                     self.content.position = self.needed; // an empty cache cannot be stale
@@ -213,6 +218,10 @@ impl Upkeep {
                 self.content.position = self.needed;
                 self.writing.retain(|_, (count, _)| *count > 0);
                 self.publish();
+            }
+            (_, Err(ClerkError::Denied { .. } | ClerkError::Refused { .. })) => {
+                self.left.clear(); // they expire
+                self.paused_until_us = now_us + micros(self.refusals.after(outcome));
             }
             (_, Err(_)) => self.paused_until_us = now_us + FAILED_PAUSE_US,
             _ => {}

@@ -1,5 +1,6 @@
 //! Tests of the core in single situations.
 
+mod credentials;
 mod finding;
 mod outcomes;
 mod scans;
@@ -74,4 +75,16 @@ fn refuse_with(script: &mut Script, address: &str, reason: RefusedReason) {
     let mut bytes = Vec::new();
     encode_refused(&wire::Refused { reason, message: "this is cluster 9".into() }, &mut bytes);
     script.bytes(connection, &bytes);
+}
+
+/// Lets time pass until this address is dialled. All others refuse.
+fn until_dialled(script: &mut Script, address: &str) {
+    let until_us = script.now_us + 60_000 * MS;
+    while !script.dialled().contains(&address) {
+        assert!(script.now_us < until_us, "{address} is never dialled");
+        match script.dialling.first().cloned() {
+            Some((_, other)) => script.refuse(&other),
+            None => script.pass(MS),
+        }
+    }
 }

@@ -33,6 +33,7 @@ pub(super) enum What {
     ScanNext(u64),
     Watch { since: Index, wait_ms: u32 },
     Status,
+    PinLevel,
 }
 
 pub(super) struct Script {
@@ -42,6 +43,8 @@ pub(super) struct Script {
     pub(super) dialling: Vec<(ConnectionId, String)>,
     pub(super) open: BTreeMap<ConnectionId, String>,
     pub(super) hellos: Vec<Option<ClusterId>>,
+    /// The tokens of all greetings.
+    pub(super) tokens: Vec<String>,
     /// Requests that the test has not taken yet.
     pub(super) asked: Vec<Seen>,
     pub(super) finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
@@ -87,6 +90,7 @@ impl Script {
             dialling: Vec::new(),
             open: BTreeMap::new(),
             hellos: Vec::new(),
+            tokens: Vec::new(),
             asked: Vec::new(),
             finished: BTreeMap::new(),
             closed_count: 0,
@@ -225,8 +229,9 @@ impl Script {
             left = &left[count..];
             while let Some(frame) = buffer.next().expect("a good frame") {
                 if frame.kind == Kind::Hello {
-                    let Hello::Client { cluster_id, .. } = decode_hello(frame).expect("a hello") else { panic!("a client's hello") };
+                    let Hello::Client { cluster_id, token, .. } = decode_hello(frame).expect("a hello") else { panic!("a client's hello") };
                     self.hellos.push(cluster_id);
+                    self.tokens.extend(token.map(|token| token.0));
                     continue;
                 }
                 let (id, request) = decode_request(frame).expect("a request");
@@ -249,6 +254,7 @@ impl Script {
                     Request::ScanNext { scan } => What::ScanNext(scan),
                     Request::Watch(watch) => What::Watch { since: watch.since, wait_ms: watch.wait_ms },
                     Request::Status => What::Status,
+                    Request::PinLevel { .. } => What::PinLevel,
                     other => panic!("never asked: {other:?}"),
                 };
                 self.asked.push(Seen { connection, address: address.clone(), id, what });

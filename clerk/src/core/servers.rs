@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use raft::NodeId;
-use wire::FrameBuffer;
 use wire::hello::MemberAddress;
 use wire::limits::MEMBERS_MAX;
+use wire::{AccessToken, FrameBuffer};
 
 use super::ids::ConnectionId;
 use super::timeouts::Timeouts;
@@ -21,6 +21,8 @@ pub(super) struct Server {
     /// The node that last greeted us there.
     node: Option<NodeId>,
     pub(super) link: Link,
+    /// The token of our last greeting.
+    pub(super) token: Option<AccessToken>,
     /// When and how it last failed.
     pub(super) failed: Option<(u64, Reason)>,
     /// Consecutive connections closed without a greeting. Reset when it greets within the usual time.
@@ -150,6 +152,7 @@ impl Servers {
             address: address.into(),
             node: None,
             link: Link::Down,
+            token: None,
             failed: None,
             failed_connections: 0,
             failed_requests: 0,

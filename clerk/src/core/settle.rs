@@ -72,11 +72,15 @@ impl Core {
                 self.servers.leader = None;
                 self.finish(number, Ok(Answer::Transferred { leader }));
             }
-            // An operator's change that was made by an earlier attempt counts as a success, not as a refusal.
-            (ask, Reply::Refused { message, denied }) => match call.maybe() && matches!(ask, Ask::Write(_)) {
+            (_, Reply::Refused { denied: true, .. }) if *self.credentials.current() != self.servers.get(id).token => {
+                self.drop_server(id, Reason::OldToken);
+            }
+            // An operator's change that was made by an earlier attempt counts as a success, not as a refusal. A denial says nothing about it.
+            (ask, Reply::Refused { message, denied }) => match call.maybe() && (denied || matches!(ask, Ask::Write(_))) {
                 false if denied => self.finish(number, Err(ClerkError::Denied { message })),
                 false => self.finish(number, Err(ClerkError::Declined { message })),
                 true => {
+                    call.reasons.insert(id, Reason::NotReady(message));
                     let resume = self.token(number);
                     self.finish_unknown(number, resume);
                 }
