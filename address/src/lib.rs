@@ -125,6 +125,9 @@ fn parse(text: &str, default_port: Option<u16>) -> Result<Address, AddressError>
     if text.len() > ADDRESS_LEN_MAX {
         return bad("it is too long");
     }
+    if let Some((scheme, _)) = text.split_once("://") {
+        return bad(&format!("it is a URL, so leave out {scheme}://"));
+    }
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let Some((host, rest)) = rest.split_once(']') else { return bad("the closing bracket is missing") };
         let host = match parse_ipv6(host) {

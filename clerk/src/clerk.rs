@@ -14,7 +14,7 @@ use wire::{
 use crate::ask::Ask;
 use crate::core::{Answer, CallNumber, Core, CoreConfig, Timeouts};
 use crate::error::ClerkError;
-use crate::overview::{Answers, Overview};
+use crate::overview::{Answers, Overview, Verdict};
 use crate::reason::{Reason, Tried};
 use crate::token::Token;
 use crate::token_file::read_token;
@@ -30,6 +30,9 @@ const TURN: Duration = Duration::from_secs(3600);
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// Interval between status requests to a member that is behind or silent.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
+
+/// Connections to a load balancer that may reach no new member, before the others count as not answering.
+const BALANCER_TRIES: u32 = 12;
 
 /// Settings of a clerk.
 #[derive(Clone, Debug)]
@@ -253,7 +256,7 @@ impl Clerk {
             let behind = answers.iter().filter(|(_, answer)| answer.as_deref().is_ok_and(is_behind));
             let behind: BTreeSet<String> = behind.map(|(address, _)| address.clone()).collect();
             if behind.is_empty() || until <= Instant::now() {
-                return Ok(Overview::new(answers, goal));
+                return Ok(self.confirm(Overview::new(answers, goal)));
             }
             self.step(LOOK_AGAIN)?;
             self.ask_status(behind, &mut answers)?;
@@ -296,7 +299,40 @@ impl Clerk {
             }
         }
         usual_reply_us.map(|reply_us| self.transport.core_mut(0).set_reply_timeout_us(reply_us));
+        self.endpoints.iter().try_for_each(|endpoint| self.ask_through_balancer(endpoint, answers))
+    }
+
+    /// An endpoint that no member announces may be a load balancer. Then new connections to it reach members that do not answer directly.
+    fn ask_through_balancer(&self, endpoint: &str, answers: &mut Answers) -> Result<(), ClerkError> {
+        let Some(Ok(first)) = answers.get(endpoint).cloned() else { return Ok(()) };
+        if Overview::known_addresses(&first).any(|address| address == endpoint) {
+            return Ok(());
+        }
+        let mut missing = first.members;
+        missing.retain(|member| !member.client_addr.is_empty() && answers.values().flatten().all(|status| status.id != member.id));
+        let mut vain = 0;
+        while !missing.is_empty() && vain < BALANCER_TRIES {
+            let options = Options { cluster_id: self.cluster_id(), ..self.options.clone() };
+            let Ok(status) = Self::new([endpoint], options)?.status(endpoint) else { break };
+            match missing.iter().position(|member| member.id == status.id) {
+                Some(at) => drop(answers.insert(missing.swap_remove(at).client_addr, Ok(Box::new(status)))),
+                None => vain += 1,
+            }
+        }
         Ok(())
+    }
+
+    /// Members that this client cannot reach may still follow a leader. A linearizable read proves that a majority does.
+    fn confirm(&mut self, mut overview: Overview) -> Overview {
+        let (voters, answering) = overview.voters();
+        let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
+        if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
+            let call = self.submit(Ask::GetMany { keys: Vec::new(), stale: false }, CATCH_UP_MAX.min(self.options.timeout));
+            if self.wait(call).is_ok() {
+                overview.verdict = Verdict::Partial;
+            }
+        }
+        overview
     }
 
     pub(crate) fn write(&mut self, op: Op<'_>) -> Result<Written, ClerkError> {
@@ -459,6 +495,7 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
         token: token.or_else(|| options.token.clone()),
         timeouts: options.timeouts,
     });
+    core.refresh_while_idle();
     // A pipe can be read only once.
     if let Some(path) = options.token_file.clone().filter(|path| path.is_file()) {
         core.set_token_source(move || read_token(&path).ok());

@@ -11,7 +11,7 @@
 //!
 //! **Choice of a server.** First the server that is believed to lead, then connected ones, then the others in order. A server that has not answered
 //! in the usual time is avoided for a second. No server is tried twice before all others were tried once: that is a sweep. There is a short pause
-//! between sweeps.
+//! between sweeps. Followers forward writes, so a write waits only briefly for a connection to the leader, and not at all if the last one has failed.
 //!
 //! **Timeouts.** After a short, fixed time a call goes on to the next server, but the connection stays open, since the reply may still come. A
 //! connection without any reply is closed in the end, and the timeout of the next one to the same server is doubled: the link may be slow, not dead.
@@ -20,6 +20,7 @@
 mod call; // one call in flight
 mod credentials; // the token of the user
 pub(crate) mod ids; // ids of connections and calls
+mod refresh; // keeps the members and the leader up to date
 mod servers; // known servers and their connections
 mod sessions; // sessions and sequence numbers, which make retries safe
 mod settle; // what a reply or its absence means for a call
@@ -47,6 +48,7 @@ pub use crate::answer::{Answer, Cursor};
 use self::call::{Attempt, AttemptKind, Call, Phase};
 use self::credentials::Credentials;
 use self::ids::RequestId;
+use self::refresh::Refresh;
 use self::servers::{Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
 use self::timers::Timers;
@@ -55,6 +57,10 @@ use crate::error::ClerkError;
 use crate::range::Range;
 use crate::reason::{Reason, Tried};
 use crate::token::{Purpose, Token};
+
+/// How long a write waits for a new connection to the leader although another node is connected.
+const LEADER_WAIT_US: u64 = 25_000;
+const HTTP_PORT: &str = "this port speaks HTTP: name the node's port for clients (--listen-client, 7117 by default)";
 
 /// What the caller must do.
 #[derive(Debug)]
@@ -72,7 +78,7 @@ pub enum Action {
         connection: ConnectionId,
         /// Whole frames.
         bytes: Vec<u8>,
-        /// The call that they belong to. `None`: a greeting.
+        /// The call that they belong to. `None`: a greeting, or a request for the members.
         call: Option<CallNumber>,
     },
     /// Close the connection or stop dialling. No call is expected.
@@ -113,11 +119,14 @@ pub struct Core {
     credentials: Credentials,
     cluster_id: Option<ClusterId>,
     servers: Servers,
+    refresh: Refresh,
     sessions: Sessions,
     calls: BTreeMap<CallNumber, Call>,
     requests: BTreeMap<RequestId, CallNumber>,
     /// Calls in `Phase::Choosing`.
     choosing: BTreeSet<CallNumber>,
+    /// Calls in `Phase::Queued`.
+    queued: BTreeSet<CallNumber>,
     timers: Timers,
     actions: Vec<Action>,
     random: fastrand::Rng,
@@ -134,10 +143,12 @@ impl Core {
             credentials: Credentials { token: config.token, source: None },
             cluster_id: config.cluster_id,
             servers: Servers::new(config.endpoints),
+            refresh: Refresh::default(),
             sessions: Sessions::new(config.session),
             calls: BTreeMap::new(),
             requests: BTreeMap::new(),
             choosing: BTreeSet::new(),
+            queued: BTreeSet::new(),
             timers: Timers::default(),
             actions: Vec::new(),
             random: fastrand::Rng::with_seed(config.seed),
@@ -259,6 +270,10 @@ impl Core {
         let now_us = self.passed(now_us);
         let Some(id) = self.servers.by_connection(connection) else { return };
         self.servers.heard(id, now_us);
+        if !self.servers.get(id).link.is_ready() && bytes.starts_with(b"HTTP/") {
+            self.drop_server(id, Reason::Refused(RefusedReason::NotHello, HTTP_PORT.into()));
+            return self.proceed();
+        }
         let Some(buffer) = self.servers.get_mut(id).link.buffer() else { return };
         buffer.push(bytes);
         self.take_frames(connection, id);
@@ -283,6 +298,9 @@ impl Core {
     /// Handles timeouts.
     pub fn tick(&mut self, now_us: u64) {
         let now_us = self.passed(now_us);
+        if self.refresh_due_us().is_some_and(|due_us| due_us <= now_us) {
+            self.refresh_members();
+        }
         let due = self.timers.due(now_us);
         for number in &due {
             if self.calls.get(number).is_some_and(|call| call.deadline_us <= now_us) {
@@ -310,6 +328,7 @@ impl Core {
                     }
                 }
                 Phase::Pausing { until_us } if until_us <= now_us => call.tried.clear(),
+                Phase::Joining(_) if call.joining_until_us <= now_us => {}
                 _ => continue,
             }
             call.phase = Phase::Choosing;
@@ -324,7 +343,7 @@ impl Core {
             let PendingConnection { since_us, is_left, .. } = self.servers.get(id).link.awaited()?;
             Some(since_us + if is_left { self.servers.connect_timeout_us(id, &self.timeouts) } else { self.timeouts.connect_us })
         });
-        links.chain(self.timers.first_us()).min()
+        links.chain(self.timers.first_us()).chain(self.refresh_due_us()).min()
     }
 
     /// The actions since the last call, in order.
@@ -357,6 +376,7 @@ impl Core {
     fn enter(&mut self, call: Call) -> CallNumber {
         let number = CallNumber(self.next_call);
         self.next_call += 1;
+        self.refresh.needs_leader |= call.ask.is_write();
         self.calls.insert(number, call);
         self.choosing.insert(number);
         number
@@ -379,6 +399,7 @@ impl Core {
     fn place(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else { return self.end_sweep(number) };
+        let is_bound = call.ask.is_bound();
         if let Some(attempt) = call.attempt_at(id) {
             // It has this request already. If it is alive, another copy does not help; if it has been silent since, the connection may be dead.
             let may_come = self.now_us < attempt.sent_us + self.servers.reply_timeout_us(id, &self.timeouts);
@@ -400,11 +421,14 @@ impl Core {
                 self.choosing.insert(number);
                 return;
             }
-            (Link::Down, _) => {
-                let address = server.address.clone();
-                let connection = self.servers.dial(id, self.now_us);
-                self.actions.push(Action::Dial { connection, address });
+            // What a member announces may be unreachable from here for ever. Calls wait for such an address only once.
+            (Link::Down, _) if !server.is_given && server.failed_connections > 0 && !is_bound => {
+                self.dial(id);
+                self.servers.leave(id);
+                self.choosing.insert(number);
+                return;
             }
+            (Link::Down, _) => self.dial(id),
             (link, _) => {
                 // The call has already waited for this server as long as it may.
                 if let Some(PendingConnection { reason, .. }) = link.awaited().filter(|awaited| awaited.is_left) {
@@ -414,7 +438,14 @@ impl Core {
                 }
             }
         }
-        self.with_call(number, |call| call.phase = Phase::Joining(id));
+        let until_us = Some(self.servers.get(id).dialled_us + LEADER_WAIT_US)
+            .filter(|until_us| self.now_us < *until_us && self.servers.leader == Some(id));
+        self.with_call(number, |call| (call.phase, call.joining_until_us) = (Phase::Joining(id), until_us.unwrap_or(u64::MAX)));
+    }
+
+    fn dial(&mut self, id: ServerId) {
+        let connection = self.servers.dial(id, self.now_us);
+        self.actions.push(Action::Dial { connection, address: self.servers.get(id).address.clone() });
     }
 
     fn with_call<T>(&mut self, number: CallNumber, change: impl FnOnce(&mut Call) -> T) {
@@ -430,6 +461,7 @@ impl Core {
             call.slot = self.sessions.assign();
             if call.slot.is_none() {
                 call.phase = Phase::Queued;
+                self.queued.insert(number);
                 return;
             }
         }
@@ -521,6 +553,7 @@ impl Core {
         }
         let server = self.servers.get_mut(id);
         server.failed = None;
+        server.node = Some(welcome.node);
         if let Link::Greeting { buffer, since_us, .. } = std::mem::replace(&mut server.link, Link::Down) {
             // Otherwise the link is slow, and its replies will be slow, too.
             if self.now_us < since_us + self.timeouts.connect_us {
@@ -531,7 +564,8 @@ impl Core {
             server.link = Link::Ready { connection, heard_us: self.now_us, buffer };
         }
         self.sessions.learn(welcome.applied_index);
-        let leader = self.servers.learn(id, welcome.node, &welcome.members, welcome.leader);
+        self.informed(welcome.leader.is_some());
+        let leader = self.servers.learn(id, &welcome.members, welcome.leader);
         self.servers.leader = self.servers.leader.or(leader);
         for (number, call) in &mut self.calls {
             if call.phase == Phase::Joining(id) {
@@ -612,17 +646,23 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
         ask if ask.prefers_leader() => servers.leader,
         _ => None,
     };
-    // Any node answers a read. A write needs the leader, so a new connection is worth its time.
+    let is_worth_waiting = |leader: ServerId| {
+        let leader = servers.get(leader);
+        let is_redirected = call.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
+        let is_slow = leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
+        let has_other = servers.ids().any(|id| open(&id) && !is_avoided(id) && servers.get(id).link.is_ready());
+        is_redirected || leader.failed.is_none() && !(is_slow && has_other)
+    };
     if let Some(preferred) = preferred.filter(|id| open(id) && !is_avoided(*id))
-        && (call.ask.is_write() || servers.get(preferred).link.is_ready())
+        && (servers.get(preferred).link.is_ready() || call.ask.is_write() && is_worth_waiting(preferred))
     {
         return Some(preferred);
     }
     let rank = |id: ServerId| {
         let server = servers.get(id);
         let failed_lately = server.failed.as_ref().is_some_and(|(at_us, _)| now_us < at_us + timeouts.avoid_us);
-        (!server.link.is_ready(), failed_lately, id)
+        (!server.link.is_ready(), !server.is_given && server.node.is_none(), failed_lately, id)
     };
-    let all_shunned = servers.ids().all(is_avoided);
-    servers.ids().filter(open).filter(|id| all_shunned || !is_avoided(*id)).min_by_key(|id| rank(*id))
+    let all_shunned = servers.candidates().all(is_avoided);
+    servers.candidates().filter(open).filter(|id| all_shunned || !is_avoided(*id)).min_by_key(|id| rank(*id))
 }

@@ -18,6 +18,8 @@ pub enum Verdict {
     Healthy,
     /// A majority follows a leader, but some member has a problem, or refuses requests.
     Degraded,
+    /// The cluster serves, but this client does not reach its leader or a majority, so their health is unknown.
+    Partial,
     /// No majority follows a leader: writes and reads wait.
     NoQuorum,
     /// Not all members have been up together yet, so the cluster does not serve.
@@ -32,6 +34,7 @@ impl Verdict {
         match self {
             Verdict::Healthy => "healthy",
             Verdict::Degraded => "degraded",
+            Verdict::Partial => "partial",
             Verdict::NoQuorum => "no-quorum",
             Verdict::Forming => "forming",
             Verdict::Unreachable => "unreachable",
@@ -255,6 +258,7 @@ impl Overview {
                 let leader = self.leader.map_or_else(|| "none".into(), |leader| self.name_of(leader));
                 format!("{verdict}: {up}/{voters} voters, leader {leader}, term {}, can lose {}", term.0, self.can_lose())
             }
+            Verdict::Partial => format!("{verdict}: the cluster serves, but only {up}/{voters} voters answer this client, term {}", term.0),
             Verdict::NoQuorum => format!("{verdict}: {up}/{voters} voters, no leader that a majority follows, term {}", term.0),
             Verdict::Forming => {
                 let announced: BTreeSet<NodeId> = self

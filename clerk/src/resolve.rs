@@ -1,5 +1,5 @@
 //! Looks up names without blocking. The system's resolver blocks, so each lookup runs on a short-lived thread of its own, and one that hangs does not
-//! delay the others.
+//! delay the others. A name is looked up again for each connection. Its last addresses are used only if that fails or hangs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,9 +7,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use address::Address;
 use mio::Waker;
+
+/// A lookup that takes longer counts as hanging.
+const LOOKUP_WAIT: Duration = Duration::from_millis(250);
 
 pub(crate) enum Lookup {
     /// Its addresses, at least one.
@@ -28,8 +32,9 @@ pub(crate) struct Resolver {
     waker: Arc<Waker>,
     sender: Sender<(String, io::Result<Vec<SocketAddr>>)>,
     receiver: Receiver<(String, io::Result<Vec<SocketAddr>>)>,
-    pending: BTreeMap<String, Vec<usize>>,
-    known: BTreeMap<String, Vec<SocketAddr>>,
+    pending: BTreeMap<String, (Instant, Vec<usize>)>,
+    /// The last addresses of each name, and how often they were used.
+    known: BTreeMap<String, (Vec<SocketAddr>, usize)>,
 }
 
 impl Resolver {
@@ -43,12 +48,13 @@ impl Resolver {
         if let Ok(literal) = address.parse() {
             return Lookup::Found(vec![literal]);
         }
-        if let Some(addresses) = self.known.get_mut(address) {
-            // The first address may be unreachable, so every attempt starts with another.
-            addresses.rotate_left(1);
-            return Lookup::Found(addresses.clone());
+        if let Some((since, _)) = self.pending.get(address)
+            && since.elapsed() >= LOOKUP_WAIT
+            && let Some(addresses) = self.last_addresses(address)
+        {
+            return Lookup::Found(addresses);
         }
-        if let Some(waiting) = self.pending.get_mut(address) {
+        if let Some((_, waiting)) = self.pending.get_mut(address) {
             waiting.push(socket);
             return Lookup::Pending;
         }
@@ -60,7 +66,7 @@ impl Resolver {
                 let _ = waker.wake();
             }
         });
-        self.pending.insert(address.into(), vec![socket]);
+        self.pending.insert(address.into(), (Instant::now(), vec![socket]));
         if let Err(error) = thread {
             let _ = self.sender.send((address.into(), Err(error)));
             let _ = self.waker.wake();
@@ -72,22 +78,23 @@ impl Resolver {
     pub(crate) fn finished(&mut self) -> Vec<Resolved> {
         let mut all = Vec::new();
         while let Ok((name, result)) = self.receiver.try_recv() {
-            let addresses = match result {
-                Ok(addresses) if addresses.is_empty() => Err("it has no address".into()),
-                Ok(addresses) => {
-                    self.known.insert(name.clone(), addresses.clone());
-                    Ok(addresses)
-                }
-                Err(error) => Err(without_code(&error)),
-            };
-            all.push(Resolved { waiting: self.pending.remove(&name).unwrap_or_default(), addresses });
+            let why = result.as_ref().map_or_else(without_code, |_| "it has no address".into());
+            if let Some(found) = result.ok().filter(|found| !found.is_empty()) {
+                self.known.entry(name.clone()).or_default().0 = found;
+            }
+            let waiting = self.pending.remove(&name).map(|(_, waiting)| waiting).unwrap_or_default();
+            all.push(Resolved { waiting, addresses: self.last_addresses(&name).ok_or(why) });
         }
         all
     }
 
-    /// No address of this name worked: look it up again next time.
-    pub(crate) fn forget(&mut self, address: &str) {
-        self.known.remove(address);
+    /// The first address may be unreachable, so every attempt starts with another.
+    fn last_addresses(&mut self, name: &str) -> Option<Vec<SocketAddr>> {
+        let (known, uses) = self.known.get_mut(name)?;
+        let mut addresses = known.clone();
+        addresses.rotate_left(*uses % known.len());
+        *uses += 1;
+        Some(addresses)
     }
 }
 
@@ -96,4 +103,22 @@ pub(crate) fn without_code(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.strip_prefix("failed to lookup address information: ").unwrap_or(&text);
     text.split(" (os error").next().unwrap_or(text).to_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_known_name_is_looked_up_again_and_keeps_its_address_only_if_that_fails() {
+        let mut poll = mio::Poll::new().unwrap();
+        let mut resolver = Resolver::new(Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap()));
+        let old = vec![SocketAddr::from(([192, 0, 2, 1], 1))];
+        for (name, is_kept) in [("localhost:1", false), ("not a name", true)] {
+            resolver.known.insert(name.into(), (old.clone(), 0));
+            assert!(matches!(resolver.look_up(name, 1), Lookup::Pending));
+            poll.poll(&mut mio::Events::with_capacity(1), None).unwrap();
+            assert_eq!(resolver.finished().remove(0).addresses.unwrap() == old, is_kept, "{name}");
+        }
+    }
 }

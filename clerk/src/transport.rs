@@ -273,7 +273,6 @@ impl Transport {
                 Err(error) => failure = Some(error),
             }
         }
-        self.resolver.forget(&socket.address);
         let reason = match failure {
             None => Reason::Connect("no address".into()),
             Some(error) => refusal(&error).unwrap_or_else(|| Reason::Connect(without_code(&error))),

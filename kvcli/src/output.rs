@@ -216,7 +216,7 @@ pub(crate) fn overview(out: &mut impl Write, mode: Mode, terminal: Terminal, ove
         Mode::Table => {
             let colour = match overview.verdict {
                 Verdict::Healthy => AnsiColor::Green,
-                Verdict::Degraded | Verdict::Forming => AnsiColor::Yellow,
+                Verdict::Degraded | Verdict::Partial | Verdict::Forming => AnsiColor::Yellow,
                 Verdict::NoQuorum | Verdict::Unreachable => AnsiColor::Red,
             };
             let headline = escape(overview.headline().as_bytes());

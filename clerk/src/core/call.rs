@@ -22,6 +22,8 @@ pub(super) struct Call {
     /// The slot comes from a resume token, so another process has made attempts, too.
     pub(super) resumed: Option<Purpose>,
     pub(super) phase: Phase,
+    /// In `Phase::Joining`: when it chooses a server again.
+    pub(super) joining_until_us: u64,
     /// Sent and not answered: each may take effect. At most one per connection.
     pub(super) attempts: BTreeMap<RequestId, Attempt>,
     /// Some attempt may have taken effect, or may yet, and will never be answered.
@@ -76,6 +78,7 @@ impl Call {
             slot: None,
             resumed: None,
             phase: Phase::Choosing,
+            joining_until_us: u64::MAX,
             attempts: BTreeMap::new(),
             lost: false,
             tried_after: None,
@@ -134,7 +137,8 @@ impl Call {
             Phase::Waiting { .. } if matches!(self.ask, Ask::ScanNext { .. }) => self.deadline_us,
             Phase::Waiting { since_us, .. } => self.deadline_us.min(since_us + self.reply_us(timeouts)),
             Phase::Pausing { until_us } => self.deadline_us.min(until_us),
-            Phase::Choosing | Phase::Queued | Phase::Joining(_) => self.deadline_us,
+            Phase::Joining(_) => self.deadline_us.min(self.joining_until_us),
+            Phase::Choosing | Phase::Queued => self.deadline_us,
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod credentials;
 mod finding;
+mod learning;
 mod outcomes;
 mod scans;
 mod sessions;

@@ -47,6 +47,8 @@ pub(super) struct Script {
     pub(super) tokens: Vec<String>,
     /// Requests that the test has not taken yet.
     pub(super) asked: Vec<Seen>,
+    /// The connections with a request for the members.
+    pub(super) refreshing: Vec<ConnectionId>,
     pub(super) finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
     pub(super) closed_count: usize,
 }
@@ -67,6 +69,10 @@ pub(super) fn written(position: u64) -> Reply {
 pub(super) fn page(key: &str, last: bool) -> Reply {
     let item = wire::Item { key: key.into(), value: b"v".to_vec(), version: 1, modified: Index(1), lease: None };
     Reply::Page(wire::Page { scan: 7, position: Index(20), age_ms: None, last, items: vec![item] })
+}
+
+pub(super) fn member(id: u64) -> MemberAddress {
+    MemberAddress { id: NodeId(id), name: format!("n{id}"), client_addr: format!("n{id}:1") }
 }
 
 /// A refusal that names the leader.
@@ -92,6 +98,7 @@ impl Script {
             hellos: Vec::new(),
             tokens: Vec::new(),
             asked: Vec::new(),
+            refreshing: Vec::new(),
             finished: BTreeMap::new(),
             closed_count: 0,
         }
@@ -154,7 +161,7 @@ impl Script {
 
     pub(super) fn greet(&mut self, connection: ConnectionId, leader: Option<u64>, applied_index: u64) {
         let node = self.open[&connection].trim_start_matches('n').split(':').next().and_then(|id| id.parse().ok()).map(NodeId);
-        let members = (1..=3).map(|id| MemberAddress { id: NodeId(id), name: format!("n{id}"), client_addr: format!("n{id}:1") });
+        let members = (1..=3).map(member);
         let welcome = Welcome {
             cluster_id: CLUSTER,
             node: node.expect("a node's address"),
@@ -255,6 +262,10 @@ impl Script {
                     Request::Watch(watch) => What::Watch { since: watch.since, wait_ms: watch.wait_ms },
                     Request::Status => What::Status,
                     Request::PinLevel { .. } => What::PinLevel,
+                    Request::Members => {
+                        self.refreshing.push(connection);
+                        continue;
+                    }
                     other => panic!("never asked: {other:?}"),
                 };
                 self.asked.push(Seen { connection, address: address.clone(), id, what });

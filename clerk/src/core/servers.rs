@@ -11,6 +11,9 @@ use super::ids::ConnectionId;
 use super::timeouts::Timeouts;
 use crate::reason::Reason;
 
+/// An address is forgotten after so many lists of members without it. A single list may come from a node that lags.
+const UNLISTED_MAX: u32 = 30;
+
 /// Servers are ordered as the clerk learnt of them: first its endpoints, then other members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct ServerId(usize);
@@ -19,7 +22,16 @@ pub(super) struct ServerId(usize);
 pub(super) struct Server {
     pub(super) address: String,
     /// The node that last greeted us there.
-    node: Option<NodeId>,
+    pub(super) node: Option<NodeId>,
+    /// It is one of the endpoints, which are never forgotten.
+    pub(super) is_given: bool,
+    /// The node announces another address, so this may be a load balancer.
+    pub(super) is_alias: bool,
+    /// Consecutive lists of members without it.
+    unlisted: u32,
+    pub(super) dialled_us: u64,
+    /// When it was last asked for the members.
+    pub(super) asked_us: Option<u64>,
     pub(super) link: Link,
     /// The token of our last greeting.
     pub(super) token: Option<AccessToken>,
@@ -116,6 +128,7 @@ impl Servers {
         for address in seeds {
             servers.add(&address);
         }
+        servers.list.iter_mut().for_each(|server| server.is_given = true);
         servers
     }
 
@@ -131,6 +144,11 @@ impl Servers {
         (0..self.list.len()).map(ServerId)
     }
 
+    /// The servers that calls may try: all but former members.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = ServerId> {
+        self.ids().filter(|id| self.get(*id).unlisted < UNLISTED_MAX)
+    }
+
     /// The server with this connection. `None`: it was closed already, and late events are ignored.
     pub(super) fn by_connection(&self, connection: ConnectionId) -> Option<ServerId> {
         self.connections.get(&connection).copied()
@@ -143,22 +161,35 @@ impl Servers {
     /// Finds or adds the server at this address. `None` if the address is empty or there is no room.
     pub(super) fn add(&mut self, address: &str) -> Option<ServerId> {
         if let Some(known) = self.find(address) {
+            self.get_mut(known).unlisted = 0;
             return Some(known);
         }
-        if address.is_empty() || self.list.len() >= self.count_max {
+        if address.is_empty() {
             return None;
         }
-        self.list.push(Server {
+        let server = Server {
             address: address.into(),
             node: None,
+            is_given: false,
+            is_alias: false,
+            unlisted: 0,
+            dialled_us: 0,
+            asked_us: None,
             link: Link::Down,
             token: None,
             failed: None,
             failed_connections: 0,
             failed_requests: 0,
             avoided_until_us: None,
-        });
-        Some(ServerId(self.list.len() - 1))
+        };
+        if self.list.len() < self.count_max {
+            self.list.push(server);
+            return Some(ServerId(self.list.len() - 1));
+        }
+        let former = self.ids().filter(|id| self.get(*id).unlisted > 0 && matches!(self.get(*id).link, Link::Down));
+        let id = former.max_by_key(|id| self.get(*id).unlisted)?;
+        *self.get_mut(id) = server;
+        Some(id)
     }
 
     /// The server of a member. An existing connection to the node takes precedence over its address: it may have another name here, and the address
@@ -168,9 +199,17 @@ impl Servers {
         connected.map(ServerId).or_else(|| self.add(client_addr))
     }
 
-    /// A node has greeted us and named the members. Returns the leader that it knows.
-    pub(super) fn learn(&mut self, from: ServerId, node: NodeId, members: &[MemberAddress], leader: Option<NodeId>) -> Option<ServerId> {
-        self.get_mut(from).node = Some(node);
+    /// A node has named the members. Returns the leader that it knows.
+    pub(super) fn learn(&mut self, from: ServerId, members: &[MemberAddress], leader: Option<NodeId>) -> Option<ServerId> {
+        let server = self.get_mut(from);
+        let node = server.node?;
+        server.is_alias = !members.iter().any(|member| member.client_addr == server.address);
+        for server in self.list.iter_mut().filter(|server| leader.is_some() && !server.is_given) {
+            let is_listed = members
+                .iter()
+                .any(|member| member.client_addr == server.address || server.link.is_ready() && server.node == Some(member.id));
+            server.unlisted = if is_listed { 0 } else { server.unlisted.saturating_add(1) };
+        }
         let mut leader_found = leader.is_some_and(|leader| leader == node).then_some(from);
         for member in members.iter().take(MEMBERS_MAX) {
             let found = self.resolve(Some(member.id), &member.client_addr);
@@ -186,6 +225,7 @@ impl Servers {
         let connection = ConnectionId(self.next_connection);
         self.next_connection += 1;
         self.connections.insert(connection, id);
+        self.get_mut(id).dialled_us = now_us;
         self.get_mut(id).link = Link::Dialling { connection, since_us: now_us, is_left: false };
         connection
     }

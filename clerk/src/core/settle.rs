@@ -3,6 +3,7 @@
 use wire::{BusyReason, RejectedReason, Reply, Request, WriteOutcome};
 
 use super::call::{Attempt, AttemptKind, Call, Phase};
+use super::refresh::MEMBERS_REQUEST;
 use super::servers::ServerId;
 use super::sessions::CallSlot;
 use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
@@ -13,6 +14,9 @@ use crate::token::{Purpose, Token};
 
 impl Core {
     pub(super) fn replied(&mut self, id: ServerId, request: RequestId, reply: Reply) {
+        if request == MEMBERS_REQUEST {
+            return self.members_came(id, reply);
+        }
         let Some(number) = self.requests.remove(&request) else { return }; // answered by another server meanwhile, or timed out
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(attempt) = call.attempts.remove(&request) else { return };
@@ -87,7 +91,7 @@ impl Core {
             },
             (Ask::Write(_), Reply::Written(written)) => {
                 self.sessions.learn(written.position);
-                self.servers.leader = Some(id);
+                self.servers.leader.get_or_insert(id); // it leads, or forwards to the leader
                 let outcome = match written.outcome {
                     WriteOutcome::ValueTooLong => Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }),
                     _ => Ok(Answer::Written(written)),
@@ -155,13 +159,14 @@ impl Core {
     /// All servers were tried in this sweep.
     pub(super) fn end_sweep(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
-        let all = |is: fn(&Reason) -> bool| self.servers.ids().all(|id| call.reasons.get(&id).is_some_and(is));
+        let all = |is: fn(&Reason) -> bool| self.servers.candidates().all(|id| call.reasons.get(&id).is_some_and(is));
         // A node that has not reported the position as gone may still have the changes.
         let all_gone = all(|reason| matches!(reason, Reason::PositionGone(_)));
         if all_gone || all(Reason::is_refusal) || call.ask.is_bound() {
             self.time_out(number);
         } else {
             self.pause(number);
+            self.rebalance(number);
         }
     }
 
@@ -193,6 +198,7 @@ impl Core {
         let Some(mut call) = self.calls.remove(&number) else { return };
         self.timers.clear(number, &mut call);
         self.choosing.remove(&number);
+        self.queued.remove(&number);
         for request in call.attempts.keys() {
             self.requests.remove(request);
         }
@@ -218,10 +224,10 @@ impl Core {
     /// The window may have moved, or a new session begun. Wakes only as many writes as can be sent: waking a hundred thousand with every reply would
     /// take minutes.
     fn dequeue(&mut self) {
-        let queued = self.calls.iter_mut().filter(|(_, call)| call.phase == Phase::Queued);
-        for (number, call) in queued.take(usize::try_from(self.sessions.room()).unwrap_or(usize::MAX)) {
-            call.phase = Phase::Choosing;
-            self.choosing.insert(*number);
+        for _ in 0..self.sessions.room() {
+            let Some(number) = self.queued.pop_first() else { return };
+            self.with_call(number, |call| call.phase = Phase::Choosing);
+            self.choosing.insert(number);
         }
     }
 

@@ -272,6 +272,9 @@ impl Fake {
                     }
                     (_, manner) => {
                         let (id, request) = wire::decode_request(frame).ok()?;
+                        if request == Request::Members {
+                            continue;
+                        }
                         if let (Manner::HoldsBack, Request::Write { command }) = (&manner, &request) {
                             let mut shared = self.shared();
                             shared.held.push(command.to_vec());

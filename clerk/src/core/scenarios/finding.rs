@@ -16,7 +16,7 @@ fn a_welcome_that_names_the_leader_is_followed_at_once() {
     let mut script = Script::new(&["n1:1"]);
     script.submit(put("k"));
     script.welcome("n1:1", Some(3));
-    assert!(script.asked.is_empty(), "n1 would only name n3");
+    assert!(script.asked.is_empty(), "n1 would only forward it");
     assert_eq!(script.dialled(), ["n3:1"]);
     script.welcome("n3:1", Some(3));
     assert_eq!(script.take().address, "n3:1");

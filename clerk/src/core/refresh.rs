@@ -1,0 +1,95 @@
+//! Keeps the members and the leader up to date. A follower forwards writes, so replies to calls tell neither.
+
+use wire::{Reply, Request};
+
+use super::servers::{Link, ServerId};
+use super::{Action, CallNumber, Core, RequestId};
+use crate::reason::Reason;
+
+/// The interval at which each connected node is asked for the members.
+const REFRESH_US: u64 = 2_000_000;
+/// The id of these requests. Those of calls count from 1.
+pub(super) const MEMBERS_REQUEST: RequestId = RequestId(u64::MAX);
+/// Failed sweeps of a call before it asks a load balancer for another node. They take about as long as an election.
+const SWEEPS_PER_CONNECTION: u32 = 12;
+
+#[derive(Default, Debug)]
+pub(super) struct Refresh {
+    /// `None`: no node has greeted us yet.
+    due_us: Option<u64>,
+    while_idle: bool,
+    /// Since the last refresh, some node has named a leader.
+    is_informed: bool,
+    /// Only clients that write connect to the leader. The others stay spread over the nodes.
+    pub(super) needs_leader: bool,
+}
+
+impl Core {
+    /// Follows changes of the members also while no call is in flight.
+    pub fn refresh_while_idle(&mut self) {
+        self.refresh.while_idle = true;
+    }
+
+    pub(super) fn refresh_due_us(&self) -> Option<u64> {
+        self.refresh.due_us.filter(|_| self.refresh.while_idle || !self.calls.is_empty())
+    }
+
+    /// A node has named the members, and perhaps a leader.
+    pub(super) fn informed(&mut self, has_leader: bool) {
+        self.refresh.due_us.get_or_insert(self.now_us + REFRESH_US);
+        self.refresh.is_informed |= has_leader;
+    }
+
+    pub(super) fn refresh_members(&mut self) {
+        self.refresh.due_us = Some(self.now_us + REFRESH_US);
+        for id in self.servers.ids() {
+            let server = self.servers.get_mut(id);
+            let Link::Ready { connection, heard_us, .. } = server.link else { continue };
+            match server.asked_us.filter(|asked_us| heard_us < *asked_us) {
+                None => {
+                    server.asked_us = Some(self.now_us);
+                    let mut bytes = Vec::new();
+                    wire::encode_request(MEMBERS_REQUEST.0, &Request::Members, &mut bytes);
+                    self.actions.push(Action::Send { connection, bytes, call: None });
+                }
+                Some(asked_us) if self.calls.is_empty() && asked_us + self.timeouts.reply_max_us <= self.now_us => {
+                    self.drop_server(id, Reason::NoReply);
+                }
+                Some(_) => {}
+            }
+        }
+        // Calls look for a working node by themselves.
+        if !std::mem::take(&mut self.refresh.is_informed) && self.calls.is_empty() {
+            let down = self.servers.candidates().filter(|id| matches!(self.servers.get(*id).link, Link::Down));
+            if let Some(id) = down.min_by_key(|id| self.servers.get(*id).dialled_us) {
+                self.dial(id);
+            }
+        }
+    }
+
+    pub(super) fn members_came(&mut self, id: ServerId, reply: Reply) {
+        let Reply::Members { leader, members } = reply else { return };
+        self.informed(leader.is_some());
+        let Some(leader) = self.servers.learn(id, &members, leader) else { return };
+        self.servers.leader = Some(leader);
+        if self.refresh.needs_leader && matches!(self.servers.get(leader).link, Link::Down) {
+            self.dial(leader);
+        }
+    }
+
+    /// Closes connections through a load balancer to a node that keeps failing this call. The next one may reach another node.
+    pub(super) fn rebalance(&mut self, number: CallNumber) {
+        let Some(call) = self.calls.get(&number).filter(|call| call.sweeps >= SWEEPS_PER_CONNECTION) else { return };
+        for (id, reason) in call.reasons.clone() {
+            let server = self.servers.get(id);
+            let is_stuck = server.is_alias
+                && server.link.is_ready()
+                && server.dialled_us + self.timeouts.reply_us <= self.now_us
+                && matches!(reason, Reason::NotLeader(_) | Reason::NotReady(_) | Reason::PositionGone(_));
+            // The outcome of an unanswered write would become unknown.
+            if is_stuck && !self.calls.values().any(|call| call.ask.is_write() && call.attempt_at(id).is_some()) {
+                self.drop_server(id, reason);
+            }
+        }
+    }
+}
