@@ -57,6 +57,7 @@ fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
     let [n1, n2, n3] = cluster();
     n2.behave(Manner::Silent);
     n3.behave(Manner::Silent);
+    n1.behave(Manner::Answers(wire::Reply::NotLeader { leader: None, client_addr: String::new() })); // it can confirm no read
     assert_eq!(verdict(&run_at(&[&n1], ["status", "-o", "json"]).expect(1)), "no-quorum");
     for node in [&n1, &n2, &n3] {
         node.behave(Manner::Follows(None));

@@ -40,7 +40,7 @@ impl Secure {
         self.cluster.nodes[number].client_addr.split(':').next().expect("a host").to_owned()
     }
 
-    fn certs<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Ran {
+    pub(crate) fn certs<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Ran {
         let mut command = programs::command(programs::kvnode());
         command.arg("certs").args(args).arg("--certs-dir").arg(&self.certs);
         Ran::run(command, b"").expect_code(0)
@@ -53,7 +53,7 @@ impl Secure {
     }
 
     /// The option for the file that has everything.
-    fn all_in_one(&self, name: &str) -> String {
+    pub(crate) fn all_in_one(&self, name: &str) -> String {
         format!("--tls={}/{name}.pem", self.certs.display())
     }
 
@@ -69,7 +69,7 @@ impl Secure {
     }
 
     /// Makes all certificates in `dir` again, with these CAs, and gives the nodes their files, which are in `used`: their change number `count`.
-    fn renew_all(&mut self, dir: &Path, cas: &str, used: &Path, count: usize) {
+    pub(crate) fn renew_all(&mut self, dir: &Path, cas: &str, used: &Path, count: usize) {
         std::fs::write(dir.join("ca.crt"), cas).expect("a file");
         dir.clone_into(&mut self.certs);
         self.certs(["client", "alice"]);
@@ -294,7 +294,7 @@ fn with_tls_a_user_is_known_by_its_certificate_or_by_a_token() {
     let token = format!("--token-file={}", token.display());
     secure.cluster.kvcli([&ca, &token, "put", "app/x", "1"]).expect_code(0);
     secure.cluster.kvcli([&ca, &token, "get", "k"]).expect_code(5).expect_says(&["app may not read k"]);
-    let nobody = secure.cluster.kvcli([&ca, "status"]).expect_code(3);
+    let nobody = secure.cluster.kvcli([&ca, "status"]).expect_code(5);
     assert!(nobody.stderr.contains("it shows no certificate and no token"), "{nobody}");
     // A token goes before a certificate, and one that is no user may do nothing.
     let [_, cert, key] = secure.files("client-alice");

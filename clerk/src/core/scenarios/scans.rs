@@ -103,7 +103,7 @@ fn a_scan_does_not_survive_a_new_connection() {
     script.welcome("n2:1", Some(1));
     script.take();
     script.pass(20 * MS);
-    script.submit(put("k"));
+    script.submit(Ask::Status { address: "n1:1".into() });
     let again = script.welcome("n1:1", Some(1));
     assert_eq!(script.take().connection, again, "n1 is back");
     let call = script.submit(Ask::ScanNext { cursor });
