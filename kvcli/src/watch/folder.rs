@@ -1,13 +1,14 @@
 //! The directory of `--into`. No symbolic link in it is followed, so nothing outside it is read or written.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{PermissionsExt as _, fchown};
 use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
-use nix::sys::stat::{Mode, fstatat, mkdirat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, fsync, unlinkat};
 
 /// A new file is complete and on disk before it is renamed from this to its name.
@@ -68,9 +69,13 @@ impl Folder {
             parent => parent?,
         };
         self.remove_temporary()?;
+        let is_file = |stat: &FileStat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFREG;
+        let old = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok().filter(is_file);
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
-        let mut file = File::from(openat(&self.root, TEMPORARY, flags, Mode::from_bits_truncate(0o666))?);
-        let written = file.write_all(content).and_then(|()| file.sync_all());
+        let mut file =
+            File::from(openat(&self.root, TEMPORARY, flags, Mode::from_bits_truncate(if old.is_some() { 0o600 } else { 0o666 }))?);
+        let written =
+            file.write_all(content).and_then(|()| old.map_or(Ok(()), |old| copy_access(&old, &file))).and_then(|()| file.sync_all());
         let renamed = written.and_then(|()| Ok(renameat(&self.root, TEMPORARY, &parent, name)?));
         if let Err(error) = renamed {
             self.remove_temporary()?;
@@ -141,6 +146,14 @@ impl Folder {
     }
 }
 
+/// Gives a new file the mode of the old one, and its owner and group if this process may.
+fn copy_access(old: &FileStat, file: &File) -> io::Result<()> {
+    let kept = if fchown(file, None, Some(old.st_gid)).is_ok() { 0o777 } else { 0o707 }; // another group gets no rights
+    file.set_permissions(Permissions::from_mode(old.st_mode & kept))?;
+    let _ = fchown(file, Some(old.st_uid), None); // only root may
+    Ok(())
+}
+
 /// The path without its last part; empty for a file in the directory itself.
 fn parent_of(path: &[u8]) -> &[u8] {
     path.iter().rposition(|byte| *byte == b'/').map_or(b"", |slash| &path[..slash])
@@ -172,6 +185,18 @@ mod tests {
         assert_eq!(folder.remove(b"a/d").unwrap(), [b"a".to_vec()], "it has gone already");
         folder.sync().unwrap();
         assert_eq!(fs::read_dir(dir.path().join("new/dir")).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut folder, file) = (Folder::open(dir.path()).unwrap(), dir.path().join("a"));
+        folder.write(b"a", b"1").unwrap();
+        for mode in [0o600, 0o775, 0o440] {
+            fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();
+            folder.write(b"a", b"2").unwrap();
+            assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, mode);
+        }
     }
 
     #[test]
