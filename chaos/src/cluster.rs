@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Options as ClerkOptions, Overview, Verdict};
+use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
 use fastrand::Rng;
 use text::words::quote;
 
@@ -180,15 +180,15 @@ impl Cluster {
     }
 
     /// Always a new clerk: the connections of an old one may have ended unnoticed, and its first request would be lost on them.
-    fn clerk(&self) -> Result<Clerk, Failure> {
+    fn clerk(&self) -> Result<Driver, Failure> {
         self.clerk_for(STATUS_TIMEOUT)
     }
 
     /// The same with this timeout.
-    fn clerk_for(&self, timeout: Duration) -> Result<Clerk, Failure> {
+    fn clerk_for(&self, timeout: Duration) -> Result<Driver, Failure> {
         let endpoints = self.nodes.iter().map(|node| node.client_addr.as_str());
         let options = ClerkOptions { timeout, ..ClerkOptions::default() };
-        Clerk::new(endpoints, options).map_err(cannot_ask)
+        Driver::new(endpoints, options).map_err(cannot_ask)
     }
 
     /// Waits until all nodes follow one leader. An error quotes a node that ended by itself.

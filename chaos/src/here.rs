@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Options, Tls};
+use clerk::{Driver, Options, Tls};
 use fastrand::Rng;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
@@ -180,7 +180,7 @@ impl Here {
         let tls = self.nodes.tls.as_deref().map(|file| Tls::load(file, Some((file, file)))).transpose();
         let tls = tls.map_err(|error| Ending::Usage.says(error.to_string()))?;
         let options = Options { timeout: STATUS_TIMEOUT, tls, ..Options::default() };
-        let overview = Clerk::new(endpoints, options).and_then(|mut clerk| clerk.overview()).map_err(cannot)?;
+        let overview = Driver::new(endpoints, options).and_then(|mut clerk| clerk.overview()).map_err(cannot)?;
         let name = overview.leader.map(|id| overview.name_of(id));
         let found = name.and_then(|name| self.nodes.all.iter().position(|node| node.name == name));
         found.ok_or_else(|| Ending::Inconclusive.says(format!("there is no leader: {}", overview.headline())))

@@ -18,7 +18,7 @@ const BETWEEN_WRITES: Duration = Duration::from_millis(200);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoints = std::env::args().nth(1).ok_or("name the nodes: 127.0.0.1:7117,...")?;
-    let mut clerk = Clerk::new(endpoints.split(','), Options::default())?;
+    let clerk = Clerk::new(endpoints.split(','), Options::default())?;
     let keys: Vec<String> = (0..KEYS).map(|key| format!("example/{key:04}")).collect();
     for key in &keys {
         clerk.put(key.as_str(), [b'.'; 256])?;

@@ -72,9 +72,76 @@ pub enum Answer {
     },
 }
 
+impl Answer {
+    pub(crate) fn written(self) -> Written {
+        let Answer::Written(written) = self else { unreachable!("the core answers what was asked") };
+        written
+    }
+
+    pub(crate) fn page(self) -> (Page, Option<Cursor>) {
+        let Answer::Page { page, next } = self else { unreachable!("the core answers what was asked") };
+        (page, next)
+    }
+}
+
 /// The position of an open scan. It is valid only on the connection on which the scan began.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cursor {
     pub(crate) connection: ConnectionId,
     pub(crate) scan: u64,
+}
+
+/// The result of [`Clerk::get`](crate::Clerk::get).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Reading {
+    /// `None`: the key does not exist.
+    pub value: Option<Value>,
+    /// The log index at which it was read.
+    pub position: Index,
+}
+
+/// The result of [`Clerk::get_stale`](crate::Clerk::get_stale).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StaleReading {
+    /// `None`: the key does not exist.
+    pub value: Option<Value>,
+    /// The log index at which it was read. Later writes are not included.
+    pub position: Index,
+    /// Milliseconds since the node was up to date with its leader. `None`: not since it started.
+    pub age_ms: Option<u64>,
+}
+
+/// A value was written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stored {
+    /// The key's new version.
+    pub version: u64,
+    /// The log index of the write.
+    pub position: Index,
+}
+
+impl Stored {
+    pub(crate) fn of(written: Written) -> Stored {
+        Stored { version: written.version, position: written.position }
+    }
+}
+
+/// Keys were deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Deleted {
+    /// The number of keys.
+    pub count: u64,
+    /// The log index of the write.
+    pub position: Index,
+}
+
+/// A number was changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Incremented {
+    /// The sum.
+    pub value: i64,
+    /// The key's new version.
+    pub version: u64,
+    /// The log index of the write.
+    pub position: Index,
 }

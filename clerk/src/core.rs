@@ -200,6 +200,13 @@ impl Core {
         self.cluster_id
     }
 
+    /// Starts with the cluster, the members and the token that another core knows. Its connections count from `first`.
+    pub(crate) fn inherit(&mut self, other: &Core, first: ConnectionId) {
+        self.cluster_id = other.cluster_id;
+        self.credentials.token.clone_from(&other.credentials.token);
+        self.servers.inherit(&other.servers, first);
+    }
+
     /// Uses one session for all writes until `leave_session`, even if the outcome of some is unknown.
     pub fn hold_session(&mut self) {
         self.sessions.hold();

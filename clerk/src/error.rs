@@ -3,16 +3,18 @@
 use std::io;
 
 use raft::Index;
-use wire::RejectedReason;
+use wire::client::WriteError;
 use wire::limits::{
     CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, KEY_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN, VALUE_LEN_MAX, VALUES_LEN_MAX,
 };
+use wire::{RejectedReason, WriteOutcome, Written};
 
 use crate::reason::Tried;
 use crate::token::Token;
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ClerkError {
     /// It did not take effect and never will. It is safe to try again.
     #[error("not done: {}", last_reasons(endpoints))]
@@ -80,6 +82,30 @@ pub enum ClerkError {
         /// The last transactions may still have been committed, all of them or none.
         unknown: bool,
     },
+    /// The key to delete does not exist.
+    #[error("no such key")]
+    KeyNotFound,
+    /// The key is not as expected. Nothing was changed.
+    #[error("not swapped: the key is at version {version}")]
+    NotSwapped {
+        /// Its version; 0 if it does not exist.
+        version: u64,
+    },
+    /// The value is not a 64-bit number in decimal text. Nothing was changed.
+    #[error("not incremented: the key does not hold a 64-bit number")]
+    NotANumber,
+    /// The sum does not fit into 64 bits. Nothing was changed.
+    #[error("not incremented: the sum would not fit in 64 bits")]
+    Overflow,
+    /// The lease does not exist, or has ended. Nothing was changed.
+    #[error("no such lease, or it has ended")]
+    LeaseNotFound,
+    /// Others held the lock until the wait was over.
+    #[error("the lock is held by others")]
+    LockHeld,
+    /// The lock has expired, or was released. Nothing was changed.
+    #[error("the lock was lost")]
+    LockLost,
     /// An error of this machine.
     #[error("{doing}: {source}")]
     Local {
@@ -96,8 +122,7 @@ impl ClerkError {
         match self {
             ClerkError::NotDone { endpoints } | ClerkError::ScanLost { endpoints } => endpoints,
             ClerkError::Unknown { endpoints, .. } | ClerkError::Refused { endpoints, .. } => endpoints,
-            ClerkError::Declined { .. } | ClerkError::Rejected { .. } | ClerkError::Conflict { .. } | ClerkError::Local { .. } => &[],
-            ClerkError::Denied { .. } | ClerkError::PositionGone { .. } | ClerkError::BufferLost { .. } => &[],
+            _ => &[],
         }
     }
 
@@ -105,13 +130,33 @@ impl ClerkError {
     pub fn resume(&self) -> Option<&Token> {
         match self {
             ClerkError::Unknown { resume, .. } | ClerkError::Refused { resume, .. } => resume.as_deref(),
-            ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } | ClerkError::PositionGone { .. } | ClerkError::Declined { .. } => {
-                None
-            }
-            ClerkError::Rejected { .. } | ClerkError::Conflict { .. } | ClerkError::BufferLost { .. } | ClerkError::Local { .. } => None,
-            ClerkError::Denied { .. } => None,
+            _ => None,
         }
     }
+}
+
+/// An error of this process, not of the cluster.
+pub fn local(doing: &'static str) -> impl FnOnce(std::io::Error) -> ClerkError {
+    move |source| ClerkError::Local { doing, source }
+}
+
+/// Fails if the write has changed nothing.
+pub(crate) fn effective(written: Written) -> Result<Written, ClerkError> {
+    use WriteOutcome as W;
+    Err(match written.outcome {
+        W::Done | W::Deleted | W::DeletedMany(_) | W::Swapped | W::Incremented(_) | W::Committed | W::Waiting => return Ok(written),
+        W::NotFound => ClerkError::KeyNotFound,
+        W::NotSwapped => ClerkError::NotSwapped { version: written.version },
+        W::NotANumber | W::WriteFailed { error: WriteError::NotANumber, .. } => ClerkError::NotANumber,
+        W::Overflow | W::WriteFailed { error: WriteError::Overflow, .. } => ClerkError::Overflow,
+        W::LeaseNotFound | W::WriteFailed { error: WriteError::LeaseNotFound, .. } => ClerkError::LeaseNotFound,
+        W::ValueTooLong | W::WriteFailed { error: WriteError::ValueTooLong, .. } => {
+            ClerkError::Rejected { reason: RejectedReason::ValueTooLong }
+        }
+        W::ClaimNotFound => ClerkError::LockLost,
+        W::CheckFailed(_) => ClerkError::Conflict { attempts: 1 },
+        W::UserUnchanged(_) => ClerkError::Declined { message: "the user is unchanged".into() },
+    })
 }
 
 fn last_reasons(endpoints: &[Tried]) -> String {

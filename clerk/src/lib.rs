@@ -1,94 +1,69 @@
-//! The client library of kvraft: the blocking [`Clerk`], and its core without I/O.
-//!
-//! A clerk finds the leader and follows it, tries the next server when one is silent, and numbers its writes, so that a retried write takes effect
-//! once. Every call ends within its timeout. An error says what happened: *not done* (try again), *unknown* (it may have happened; the [`Token`] in
-//! the error settles it), *refused* or *rejected*.
-//!
-//! It never retries a write under a new number if the first may have taken effect, and never confuses *unknown* with *not done*.
-//!
-//! ```no_run
-//! use clerk::{Clerk, ClerkError, Expect, Options, Range, Update, WatchOptions};
-//!
-//! let mut clerk = Clerk::new(["127.0.0.1:7117"], Options::default())?;
-//! clerk.put("greeting", "hello")?;
-//! clerk.append("greeting", ", world")?;
-//! let reading = clerk.get("greeting")?;
-//! assert_eq!(reading.value.map(|value| value.value), Some(b"hello, world".to_vec()));
-//!
-//! // Only if the key has not changed since.
-//! let swapped = clerk.cas("greeting", Expect::Version(2), "goodbye")?;
-//! println!("{:?}, now at version {}", swapped.outcome, swapped.version);
-//!
-//! let visits = clerk.incr("visits", 1)?.outcome;
-//! println!("{visits:?}"); // Incremented(1)
-//!
-//! // All keys with this prefix, as of one point in time.
-//! let scan = clerk.scan(Range::prefix("greet"))?;
-//! println!("as of position {}", scan.position());
-//! for item in scan {
-//!     let item = item?;
-//!     println!("{} bytes under {:?}", item.value.len(), item.key);
-//! }
-//!
-//! // The same keys, then every change of them. A lost node is replaced without gaps or repeats.
-//! let options = WatchOptions { range: Range::prefix("greet"), with_state: true, ..WatchOptions::default() };
-//! for update in clerk.watch(options).take(3) {
-//!     match update? {
-//!         Update::State { items, .. } => println!("{} keys", items.len()),
-//!         Update::Changes { changes, .. } => println!("{changes:?}"),
-//!     }
-//! }
-//!
-//! match clerk.append("log", "one line\n") {
-//!     Ok(written) => println!("at position {}", written.position),
-//!     Err(ClerkError::NotDone { .. }) => println!("it did not happen, and will not"),
-//!     Err(ClerkError::Unknown { resume: Some(token), .. }) => println!("it may have happened; settle it with {token}"),
-//!     Err(other) => return Err(other),
-//! }
-//! # Ok::<(), ClerkError>(())
-//! ```
+#![doc = include_str!("../../docs/rust-client.md")]
 #![warn(missing_docs)]
+// The blocking client is built on the async one, which only the feature exports.
+#![cfg_attr(not(feature = "async"), allow(dead_code, unreachable_pub))]
 
+// Without I/O.
 mod answer; // results of calls
 pub mod ask; // calls and their limits
 mod backoff; // pauses after failures
-pub mod core; // the client without I/O
-mod range; // a range of keys
-mod resolve; // name lookups without blocking
-pub mod transport; // the sockets of a core
-
-pub mod cache; // reads from memory
-pub mod clerk; // the blocking client
+pub mod core; // which server next, which retry is safe
 pub mod endpoint; // addresses of servers
 pub mod error; // errors of calls
-mod lock; // locks
+mod keep_alive; // acquires and renews a lock or lease
+mod lists; // lists that come in several replies
 pub mod namespace; // prefixes that separate users of a cluster
 pub mod overview; // the status of a whole cluster
+mod range; // a range of keys
 pub mod reason; // why a server did not help
-pub mod scan; // reading many keys, page by page
 pub mod token; // settles a write of unknown outcome
-mod token_file; // the secret of a user
-pub mod transaction; // several keys at once, all or nothing
-pub mod watch; // changes of keys, as they happen
 
-pub use answer::Answer;
+// Sockets and threads.
+mod blocking; // waits for a future
+mod driver; // a core on the caller's thread
+mod options; // settings
+mod resolve; // name lookups without blocking
+mod token_file; // the secret of a user
+pub mod transport; // the sockets of cores
+mod worker; // the thread behind a clerk
+
+// For applications.
+pub mod cache; // reads from memory
+mod guard; // locks and leases
+mod handle; // the blocking and the async client
+mod scan; // reading many keys, page by page
+mod transaction; // several keys at once, all or nothing
+mod watch; // changes of keys, as they happen
+
+pub use address::AddressError;
+pub use answer::{Answer, Cursor, Deleted, Incremented, Reading, StaleReading, Stored};
 pub use ask::Ask;
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
-pub use clerk::{Clerk, DEFAULT_TIMEOUT, Options, Reading, StaleReading, Tls};
-pub use core::CallNumber;
+pub use core::{CallNumber, Timeouts};
+pub use driver::Driver;
 pub use endpoint::{parse_endpoint, parse_endpoints};
 pub use error::ClerkError;
-pub use lock::Lock;
+pub use guard::{Fence, Guard, LeaseGuard, LockGuard, LockRequest};
+pub use handle::Clerk;
+pub use keep_alive::{KeepAlive, since_boot};
 pub use namespace::Namespace;
+pub use options::{DEFAULT_TIMEOUT, Options, new_core};
 pub use overview::{Overview, Verdict};
+pub use raft::{ClusterId, Index, NodeId, Term};
 pub use range::Range;
 pub use reason::{Reason, Tried};
 pub use scan::Scan;
+pub use tls::{Client as Tls, FileError as TlsError};
 pub use token::{Purpose, Token};
 pub use token_file::read_token;
 pub use transaction::Transaction;
 pub use watch::{Follow, Update, Watch, WatchOptions};
+/// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
+pub use wire;
 pub use wire::{
-    AccessToken, Change, ChangeKind, Expect, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange, MemberRole, NewLease, Op, Page,
-    Value, WriteOutcome, Written,
+    AccessToken, BusyReason, Change, ChangeKind, ClaimState, Expect, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange,
+    MemberRole, NewLease, NodeStatus, Op, OwnedOp, Page, RefusedReason, RejectedReason, SessionId, User, Value, WriteOutcome, Written,
 };
+pub use worker::Pending;
+#[cfg(feature = "async")]
+pub use {handle::AsyncClerk, scan::AsyncScan, transaction::AsyncTransaction, watch::AsyncWatch};

@@ -17,8 +17,8 @@ pub struct Range {
 
 impl Range {
     /// All keys with this prefix.
-    pub fn prefix(prefix: impl Into<Vec<u8>>) -> Range {
-        let from = prefix.into();
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Range {
+        let from = prefix.as_ref().to_vec();
         Range { to: wire::prefix_end(&from), from, ..Range::default() }
     }
 }

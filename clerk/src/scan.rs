@@ -1,16 +1,20 @@
 //! A scan: pages of one point in time. The next page is requested before the last one is read.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 use raft::Index;
 use wire::{Item, Page};
 
+use crate::answer::Cursor;
 use crate::ask::Ask;
-use crate::clerk::Clerk;
-use crate::core::{Answer, CallNumber, Cursor};
+use crate::blocking::block_on;
 use crate::error::ClerkError;
+use crate::handle::{AsyncClerk, Clerk};
 use crate::range::Range;
+use crate::worker::Pending;
 
 /// Iterates over keys and values in byte order, all as of one point in time.
 ///
@@ -19,96 +23,90 @@ use crate::range::Range;
 ///
 /// At most two pages are in memory, some 256 KiB each.
 #[derive(Debug)]
-pub struct Scan<'a> {
-    clerk: &'a mut Clerk,
+pub struct Scan(AsyncScan);
+
+/// Like [`Scan`], as a stream.
+#[derive(Debug)]
+pub struct AsyncScan {
+    clerk: AsyncClerk,
     position: Index,
     age_ms: Option<u64>,
     items: VecDeque<Item>,
-    next: Option<CallNumber>,
+    next: Option<Pending>,
 }
 
 impl Clerk {
     /// Scans a range, with the effects of all calls that finished before this one began, unless the range is stale. The timeout applies to each page.
-    pub fn scan(&mut self, range: Range) -> Result<Scan<'_>, ClerkError> {
-        let call = self.submit(Ask::Scan(range), self.options.timeout);
-        match self.wait(call)? {
-            Answer::Page { page, next } => Scan::new(self, page, next),
-            _ => unreachable!("the core answers what was asked"),
-        }
+    pub fn scan(&self, range: Range) -> Result<Scan, ClerkError> {
+        block_on(self.0.scan(range)).map(Scan)
     }
 }
 
-impl<'a> Scan<'a> {
-    /// Continues after a first page and its cursor, which [`Ask::Scan`] has returned.
-    pub fn new(clerk: &'a mut Clerk, first: Page, next: Option<Cursor>) -> Result<Scan<'a>, ClerkError> {
-        let Page { items, position, age_ms, .. } = first;
-        let mut scan = Scan { clerk, position, age_ms, items: items.into(), next: None };
-        scan.prefetch(next)?;
-        Ok(scan)
+impl AsyncClerk {
+    /// See [`Clerk::scan`].
+    pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
+        let (Page { position, age_ms, items, .. }, cursor) = self.call(Ask::Scan(range)).await?.page();
+        Ok(AsyncScan { clerk: self.clone(), position, age_ms, items: items.into(), next: self.prefetch(cursor) })
     }
 
+    fn prefetch(&self, cursor: Option<Cursor>) -> Option<Pending> {
+        cursor.map(|cursor| self.call(Ask::ScanNext { cursor }))
+    }
+}
+
+impl Scan {
     /// The log index of its point in time.
     pub fn position(&self) -> Index {
-        self.position
+        self.0.position()
     }
 
     /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan began. `None`: not since it started.
     pub fn age_ms(&self) -> Option<u64> {
-        self.age_ms
-    }
-
-    /// The next items, at most a page. Empty: the end was reached.
-    pub fn next_items(&mut self) -> Result<Vec<Item>, ClerkError> {
-        self.next_items_unless(|| false).map(Option::unwrap_or_default)
-    }
-
-    /// Like `next_items`, but can be interrupted: calls `stop` after every event, also of descriptors that the clerk [watches](Clerk::watch_descriptor). `None`:
-    /// `stop` has ended the scan.
-    pub fn next_items_unless(&mut self, mut stop: impl FnMut() -> bool) -> Result<Option<Vec<Item>>, ClerkError> {
-        while self.items.is_empty()
-            && let Some(call) = self.next.take()
-        {
-            match self.clerk.wait_within_timeout(call, &mut stop)? {
-                Some(Answer::Page { page, next }) => {
-                    self.items = page.items.into();
-                    self.prefetch(next)?;
-                }
-                Some(_) => unreachable!("the core answers what was asked"),
-                None => return Ok(None),
-            }
-        }
-        Ok(Some(std::mem::take(&mut self.items).into()))
-    }
-
-    /// The call has no deadline. Its timeout starts when the caller waits for it.
-    fn prefetch(&mut self, next: Option<Cursor>) -> Result<(), ClerkError> {
-        if let Some(cursor) = next {
-            self.next = Some(self.clerk.submit(Ask::ScanNext { cursor }, Duration::MAX));
-            self.clerk.step(Duration::ZERO)?;
-        }
-        Ok(())
+        self.0.age_ms()
     }
 }
 
-impl Iterator for Scan<'_> {
+impl Iterator for Scan {
     type Item = Result<Item, ClerkError>;
 
     /// An error is the last item.
-    fn next(&mut self) -> Option<Result<Item, ClerkError>> {
-        if self.items.is_empty() {
-            match self.next_items() {
-                Ok(items) => self.items = items.into(),
-                Err(error) => return Some(Err(error)),
-            }
-        }
-        self.items.pop_front().map(Ok)
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.items.pop_front().map(Ok).or_else(|| block_on(self.0.next()))
     }
 }
 
-impl Drop for Scan<'_> {
-    fn drop(&mut self) {
-        if let Some(call) = self.next.take() {
-            self.clerk.forget(call);
+impl AsyncScan {
+    /// See [`Scan::position`].
+    pub fn position(&self) -> Index {
+        self.position
+    }
+
+    /// See [`Scan::age_ms`].
+    pub fn age_ms(&self) -> Option<u64> {
+        self.age_ms
+    }
+
+    /// The next key. An error is the last item.
+    pub async fn next(&mut self) -> Option<Result<Item, ClerkError>> {
+        poll_fn(|context| self.poll_item(context)).await
+    }
+
+    fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Item, ClerkError>>> {
+        while let Some(next) = self.next.as_mut().filter(|_| self.items.is_empty()) {
+            let answer = ready!(Pin::new(next).poll(context));
+            self.next = None;
+            let (page, cursor) = answer?.page();
+            (self.items, self.next) = (page.items.into(), self.clerk.prefetch(cursor));
         }
+        Poll::Ready(self.items.pop_front().map(Ok))
+    }
+}
+
+#[cfg(feature = "async")]
+impl futures_core::Stream for AsyncScan {
+    type Item = Result<Item, ClerkError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_item(context)
     }
 }

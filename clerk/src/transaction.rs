@@ -1,25 +1,24 @@
 //! Transactions as a closure that reads and writes keys, and runs again if another client was faster.
 
-use std::collections::BTreeMap;
+mod draft; // the reads and writes of one run
+
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use wire::{Condition, KeyWrite, Op, OwnedTransaction, RejectedReason, Value, WriteOutcome};
+use wire::{NewLease, Op, OwnedTransaction, Value, Written};
 
-use crate::answer::Answer;
-use crate::ask::Ask;
-use crate::clerk::Clerk;
+use self::draft::Draft;
+pub(crate) use self::draft::{Versions, Writes};
+use crate::blocking::block_on;
 use crate::error::ClerkError;
+use crate::guard::Fence;
+use crate::handle::{AsyncClerk, Clerk};
+use crate::worker::locked;
 
 /// The pause after a conflict is random, up to this; after each further one up to twice as much.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-
-/// The version and value of each key that was read; `None`: it did not exist.
-type Read = BTreeMap<Vec<u8>, Option<(u64, Vec<u8>)>>;
-
-/// The new value of each key; `None`: it is to be deleted.
-pub(crate) type Writes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Where a transaction reads and writes.
 pub(crate) trait Keys {
@@ -27,47 +26,127 @@ pub(crate) trait Keys {
     fn read(&mut self, key: Vec<u8>) -> Result<Option<Value>, ClerkError>;
 
     /// The versions of those of these keys that exist, at one position.
-    fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<BTreeMap<Vec<u8>, u64>, ClerkError>;
+    fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError>;
 
-    /// Checks and writes. Returns whether all checks held.
-    fn commit(&mut self, transaction: OwnedTransaction) -> Result<bool, ClerkError>;
+    /// Checks and writes.
+    fn commit(&mut self, transaction: OwnedTransaction) -> Result<Written, ClerkError>;
 }
 
 /// The reads and writes of one run of the closure. Its writes are sent together, after it has returned.
 pub struct Transaction<'a> {
     keys: &'a mut dyn Keys,
-    read: Read,
-    written: Writes,
+    draft: Draft,
 }
 
 impl<'a> Transaction<'a> {
-    /// Runs the closure once. Returns its result and its writes.
-    pub(crate) fn run<T, E>(keys: &'a mut dyn Keys, run: &mut impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> (Result<T, E>, Writes) {
-        let mut transaction = Transaction { keys, read: BTreeMap::new(), written: BTreeMap::new() };
-        (run(&mut transaction), transaction.written)
+    /// Runs the closure once. Returns its result, and its writes unless they depend on a lock or lease.
+    pub(crate) fn run<T, E>(
+        keys: &'a mut dyn Keys,
+        run: &mut impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> (Result<T, E>, Option<Writes>) {
+        let mut transaction = Transaction { keys, draft: Draft::default() };
+        (run(&mut transaction), transaction.draft.into_plain_writes())
     }
 
     /// The value of a key, as this run has written it, or else as it is in the cluster.
-    pub fn get(&mut self, key: impl Into<Vec<u8>>) -> Result<Option<Vec<u8>>, ClerkError> {
-        let key = key.into();
-        if let Some(value) = self.written.get(&key) {
-            return Ok(value.clone());
+    pub fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, ClerkError> {
+        match self.draft.known(key.as_ref()) {
+            Some(value) => Ok(value),
+            None => Ok(self.draft.has_read(key.as_ref(), self.keys.read(key.as_ref().to_vec())?)),
         }
-        if !self.read.contains_key(&key) {
-            let value = self.keys.read(key.clone())?;
-            self.read.insert(key.clone(), value.map(|value| (value.version, value.value)));
-        }
-        Ok(self.read[&key].as_ref().map(|(_, value)| value.clone()))
     }
 
     /// Sets the value of a key.
-    pub fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
-        self.written.insert(key.into(), Some(value.into()));
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        self.draft.write(key.as_ref(), Some(value.as_ref()), None);
     }
 
-    /// Deletes a key.
-    pub fn delete(&mut self, key: impl Into<Vec<u8>>) {
-        self.written.insert(key.into(), None);
+    /// Sets the value of a key with a lease. If that has ended, the transaction fails with [`ClerkError::LeaseNotFound`].
+    pub fn put_leased(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>) {
+        self.draft.write(key.as_ref(), Some(value.as_ref()), Some(lease.into()));
+    }
+
+    /// Deletes a key, if it exists.
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) {
+        self.draft.write(key.as_ref(), None, None);
+    }
+
+    /// Commits only while this guard holds its lock. Otherwise the transaction fails with [`ClerkError::LockLost`].
+    pub fn require(&mut self, guard: impl Into<Fence>) {
+        self.draft.required.push(guard.into());
+    }
+}
+
+/// Like [`Transaction`]. Calls after the end of its run have no effect.
+#[derive(Debug)]
+pub struct AsyncTransaction {
+    clerk: AsyncClerk,
+    draft: Arc<Mutex<Draft>>,
+}
+
+impl AsyncTransaction {
+    /// See [`Transaction::get`].
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, ClerkError> {
+        if let Some(value) = locked(&self.draft).known(key.as_ref()) {
+            return Ok(value);
+        }
+        let value = self.clerk.get(key.as_ref()).await?.value;
+        Ok(locked(&self.draft).has_read(key.as_ref(), value))
+    }
+
+    /// See [`Transaction::put`].
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        locked(&self.draft).write(key.as_ref(), Some(value.as_ref()), None);
+    }
+
+    /// See [`Transaction::put_leased`].
+    pub fn put_leased(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>) {
+        locked(&self.draft).write(key.as_ref(), Some(value.as_ref()), Some(lease.into()));
+    }
+
+    /// See [`Transaction::delete`].
+    pub fn delete(&self, key: impl AsRef<[u8]>) {
+        locked(&self.draft).write(key.as_ref(), None, None);
+    }
+
+    /// See [`Transaction::require`].
+    pub fn require(&self, guard: impl Into<Fence>) {
+        locked(&self.draft).required.push(guard.into());
+    }
+}
+
+impl AsyncClerk {
+    /// See [`Clerk::transaction`]. The closure has the form `|keys| async move { ... }`.
+    pub async fn transaction<T, F: Future<Output = Result<T, ClerkError>>>(
+        &self,
+        run: impl FnMut(AsyncTransaction) -> F,
+    ) -> Result<T, ClerkError> {
+        self.try_transaction(run).await
+    }
+
+    /// See [`Clerk::try_transaction`].
+    pub async fn try_transaction<T, E: From<ClerkError>, F: Future<Output = Result<T, E>>>(
+        &self,
+        mut run: impl FnMut(AsyncTransaction) -> F,
+    ) -> Result<T, E> {
+        let mut retries = Retries::new(self.timeout);
+        loop {
+            let shared = Arc::<Mutex<Draft>>::default();
+            let result = run(AsyncTransaction { clerk: self.clone(), draft: shared.clone() }).await?;
+            let draft = std::mem::take(&mut *locked(&shared));
+            let is_done = match draft.verify(|keys| self.versions(keys)).await? {
+                Some(is_unchanged) => is_unchanged,
+                None => draft.is_committed(self.attempt(Op::Transaction(draft.checked().borrow())).await?)?,
+            };
+            if is_done {
+                return Ok(result);
+            }
+            self.sleep(retries.pause()?).await?;
+        }
+    }
+
+    async fn versions(&self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError> {
+        Ok(self.get_many(keys).await?.items.into_iter().map(|item| (item.key, item.version)).collect())
     }
 }
 
@@ -78,14 +157,14 @@ impl Clerk {
     /// The reads of `run` are consistent only if the transaction succeeds: a run that is repeated may have seen one key before and another one after a
     /// change.
     ///
-    /// After [`ClerkError::Unknown`] the writes may have happened: do not run the transaction again, but settle it with [`Clerk::resume`], the token in the
-    /// error, and [`Clerk::unsettled`].
+    /// After [`ClerkError::Unknown`] the writes may have happened: do not run the transaction again, but pass the token in the error to
+    /// [`Clerk::settle`].
     ///
     /// ```no_run
     /// # fn main() -> Result<(), clerk::ClerkError> {
-    /// # let mut clerk = clerk::Clerk::new(["127.0.0.1:7117"], clerk::Options::default())?;
+    /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], clerk::Options::default())?;
     /// let amount = |value: Option<Vec<u8>>| value.and_then(|text| String::from_utf8(text).ok()?.parse::<i64>().ok()).unwrap_or(0);
-    /// let is_paid = clerk.transaction(|keys| -> Result<bool, clerk::ClerkError> {
+    /// let is_paid = clerk.transaction(|keys| {
     ///     let (alice, bob) = (amount(keys.get("alice")?), amount(keys.get("bob")?));
     ///     if alice < 5 {
     ///         return Ok(false);
@@ -97,14 +176,13 @@ impl Clerk {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn transaction<T, E: From<ClerkError>>(&mut self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
-        let timeout = self.options.timeout;
-        run_until_done(self, timeout, run)
+    pub fn transaction<T>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>) -> Result<T, ClerkError> {
+        self.try_transaction(run)
     }
 
-    /// The last transaction whose outcome is unknown, for [`Clerk::resume`].
-    pub fn unsettled(&mut self) -> Option<Ask> {
-        self.unsettled.take()
+    /// Like `transaction`, for a closure that can fail with an error of the application.
+    pub fn try_transaction<T, E: From<ClerkError>>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
+        run_until_done(&mut self.clone(), self.0.timeout, run)
     }
 }
 
@@ -113,21 +191,12 @@ impl Keys for Clerk {
         Ok(self.get(key)?.value)
     }
 
-    fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<BTreeMap<Vec<u8>, u64>, ClerkError> {
-        let call = self.submit(Ask::GetMany { keys, stale: false }, self.options.timeout);
-        let Answer::Page { page, .. } = self.wait(call)? else { unreachable!("the core answers what was asked") };
-        Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect())
+    fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError> {
+        block_on(self.0.versions(keys))
     }
 
-    fn commit(&mut self, transaction: OwnedTransaction) -> Result<bool, ClerkError> {
-        let op = Op::Transaction(transaction.borrow());
-        match self.write(op) {
-            Ok(written) => Ok(written.outcome == WriteOutcome::Committed),
-            Err(error) => {
-                self.unsettled = error.resume().is_some().then(|| op.into());
-                Err(error)
-            }
-        }
+    fn commit(&mut self, transaction: OwnedTransaction) -> Result<Written, ClerkError> {
+        block_on(self.0.attempt(Op::Transaction(transaction.borrow())))
     }
 }
 
@@ -137,50 +206,42 @@ pub(crate) fn run_until_done<T, E: From<ClerkError>>(
     timeout: Duration,
     mut run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
 ) -> Result<T, E> {
-    let until = Instant::now().checked_add(timeout);
-    let (mut attempts, mut pause_max) = (0, PAUSE_MIN);
-    let mut random = fastrand::Rng::with_seed(getrandom::u64().unwrap_or_default());
+    let mut retries = Retries::new(timeout);
     loop {
-        let mut transaction = Transaction { keys, read: BTreeMap::new(), written: BTreeMap::new() };
-        let result = run(&mut transaction)?;
-        attempts += 1;
-        let Transaction { read, written, .. } = transaction;
-        let is_done = if written.is_empty() { is_unchanged(keys, &read)? } else { keys.commit(checked(&read, &written))? };
+        let mut transaction = Transaction { keys, draft: Draft::default() };
+        let (result, draft) = (run(&mut transaction)?, transaction.draft);
+        let is_done = match block_on(draft.verify(|read| std::future::ready(keys.versions(read))))? {
+            Some(is_unchanged) => is_unchanged,
+            None => draft.is_committed(keys.commit(draft.checked())?)?,
+        };
         if is_done {
             return Ok(result);
         }
-        let pause = pause_max.mul_f64(random.f64());
-        if until.is_some_and(|until| until <= Instant::now() + pause) {
-            return Err(ClerkError::Conflict { attempts }.into());
+        std::thread::sleep(retries.pause()?);
+    }
+}
+
+struct Retries {
+    until: Option<Instant>,
+    attempts: u32,
+}
+
+impl Retries {
+    fn new(timeout: Duration) -> Retries {
+        Retries { until: Instant::now().checked_add(timeout), attempts: 0 }
+    }
+
+    /// The pause after a conflict, so that not all clients try again at once. Fails if the time is over.
+    fn pause(&mut self) -> Result<Duration, ClerkError> {
+        let random = fastrand::Rng::with_seed(getrandom::u64().unwrap_or_default()).f64();
+        let pause = PAUSE_MAX.min(PAUSE_MIN * 2u32.saturating_pow(self.attempts)).mul_f64(random);
+        self.attempts += 1;
+        if self.until.is_some_and(|until| until <= Instant::now() + pause) {
+            Err(ClerkError::Conflict { attempts: self.attempts })
+        } else {
+            Ok(pause)
         }
-        std::thread::sleep(pause); // so that not all clients try again at once
-        pause_max = PAUSE_MAX.min(2 * pause_max);
     }
-}
-
-/// Whether the keys that were read are all unchanged at one position. A single read is always consistent.
-fn is_unchanged(keys: &mut dyn Keys, read: &Read) -> Result<bool, ClerkError> {
-    if read.len() <= 1 {
-        return Ok(true);
-    }
-    let versions = match keys.versions(read.keys().cloned().collect()) {
-        // The values do not fit into one reply. Checks need none of them, but an entry in the log.
-        Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => return keys.commit(checked(read, &Writes::new())),
-        versions => versions?,
-    };
-    Ok(read.iter().all(|(key, value)| versions.get(key).copied() == value.as_ref().map(|(version, _)| *version)))
-}
-
-/// A transaction that checks that the keys read are unchanged, and makes the writes.
-fn checked(read: &Read, written: &Writes) -> OwnedTransaction {
-    let mut transaction = OwnedTransaction::default();
-    for (key, read) in read {
-        transaction.check(key, read.as_ref().map_or(Condition::Absent, |(version, _)| Condition::Version(*version)));
-    }
-    for (key, value) in written {
-        transaction.write(value.as_ref().map_or(KeyWrite::Delete { key }, |value| KeyWrite::Put { key, value }));
-    }
-    transaction
 }
 
 #[cfg(test)]
@@ -195,12 +256,12 @@ mod tests {
             Ok(None)
         }
 
-        fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<BTreeMap<Vec<u8>, u64>, ClerkError> {
+        fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError> {
             Ok(keys.into_iter().zip(1..).collect())
         }
 
-        fn commit(&mut self, _: OwnedTransaction) -> Result<bool, ClerkError> {
-            Ok(false)
+        fn commit(&mut self, _: OwnedTransaction) -> Result<Written, ClerkError> {
+            Ok(Written { outcome: wire::WriteOutcome::CheckFailed(0), version: 0, position: raft::Index(1) })
         }
     }
 

@@ -54,7 +54,7 @@ pub struct Transport {
     resolver: Resolver,
     /// `None`: without TLS.
     tls: Option<tls::Client>,
-    started: Instant,
+    pub(crate) started: Instant,
     read_buffer: Vec<u8>,
 }
 
@@ -98,6 +98,11 @@ impl Transport {
             started: Instant::now(),
             read_buffer: vec![0; READ_LEN],
         })
+    }
+
+    /// Adds a client with the next number.
+    pub(crate) fn add(&mut self, core: Core) {
+        self.clients.push(Client { core, sockets: Vec::new(), timer_us: None });
     }
 
     /// The core of a client.

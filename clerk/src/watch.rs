@@ -1,15 +1,21 @@
 //! A watch: every change of some keys, once and in order, without polling.
 
-use std::time::{Duration, Instant};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use raft::Index;
 use wire::{Change, Item, Page};
 
 use crate::ask::Ask;
-use crate::clerk::Clerk;
-use crate::core::{Answer, CallNumber, Cursor};
+use crate::backoff::Backoff;
+use crate::blocking::{block_on, block_within};
+use crate::core::{Answer, Cursor};
 use crate::error::ClerkError;
+use crate::handle::{AsyncClerk, Clerk};
 use crate::range::Range;
+use crate::worker::Pending;
 
 /// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;
@@ -23,6 +29,13 @@ pub struct WatchOptions {
     pub since: Option<Index>,
     /// Where there is no position to continue from, begin with the keys as they are: without `since`, and when the changes since then are no longer kept.
     pub with_state: bool,
+}
+
+impl WatchOptions {
+    /// The keys with this prefix as they are, and then their changes.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> WatchOptions {
+        WatchOptions { range: Range::prefix(prefix), since: None, with_state: true }
+    }
 }
 
 /// An update of the watched keys.
@@ -74,6 +87,11 @@ impl Follow {
         (self.position, self.next_page) = (None, None);
     }
 
+    /// The timeout for its calls, which may wait at the node, if that of other calls is `usual`.
+    pub fn timeout(usual: Duration) -> Duration {
+        usual.saturating_add(Duration::from_millis(IDLE_MS.into()))
+    }
+
     /// The next call. Pass its answer to `take`.
     pub fn ask(&self) -> Ask {
         let range = self.options.range.clone();
@@ -118,88 +136,99 @@ impl Follow {
 
 /// Returns every change of the watched keys, from any node.
 ///
-/// A lost node is replaced by another, without gaps or repeats. An error does not end the watch either: the next call continues after the last update.
+/// A lost node is replaced by another, without gaps or repeats. An error does not end the watch either: the next call pauses, and continues after the last update.
 #[derive(Debug)]
-pub struct Watch<'a> {
-    clerk: &'a mut Clerk,
+pub struct Watch(AsyncWatch);
+
+/// Like [`Watch`], as a stream without an end.
+#[derive(Debug)]
+pub struct AsyncWatch {
+    clerk: AsyncClerk,
     follow: Follow,
-    call: Option<CallNumber>,
-    /// How long the call has been waited for. It has no deadline, since the caller may be busy with the last update.
-    waited: Duration,
+    call: Option<Pending>,
+    pause: Option<Pending<()>>,
+    backoff: Backoff,
 }
 
 impl Clerk {
-    /// Watches keys. The first call of the returned value asks the cluster.
-    pub fn watch(&mut self, options: WatchOptions) -> Watch<'_> {
-        Watch { clerk: self, follow: Follow::new(options), call: None, waited: Duration::ZERO }
+    /// Watches keys. The watch begins when its first update is requested.
+    pub fn watch(&self, options: WatchOptions) -> Watch {
+        Watch(self.0.watch(options))
     }
 }
 
-impl Watch<'_> {
-    /// The next update. `None`: there is none yet, after this time or when a [watched descriptor](Clerk::watch_descriptor) is readable.
+impl AsyncClerk {
+    /// See [`Clerk::watch`].
+    pub fn watch(&self, options: WatchOptions) -> AsyncWatch {
+        AsyncWatch { clerk: self.clone(), follow: Follow::new(options), call: None, pause: None, backoff: Backoff::default() }
+    }
+}
+
+impl Watch {
+    /// The next update. `None`: there is none within this time.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<Update>, ClerkError> {
-        let began = Instant::now();
-        loop {
-            let call = self.call();
-            let (left, silence_max) =
-                (wait.saturating_sub(began.elapsed()), self.clerk.options.timeout.saturating_add(Duration::from_millis(IDLE_MS.into())));
-            let turn = Instant::now();
-            let answer = self.clerk.wait_for(call, left.min(silence_max.saturating_sub(self.waited))).transpose();
-            self.waited += turn.elapsed();
-            let Some(answer) = answer else {
-                if self.waited < silence_max {
-                    return Ok(None);
-                }
-                self.clerk.give_up(call); // the next turn returns the error
-                continue;
-            };
-            self.call = None;
-            if let Some(update) = self.follow.take(answer)? {
-                return Ok(Some(update));
-            }
-        }
+        block_within(wait, self.0.update()).transpose()
     }
 
     /// All changes up to here were returned: the `since` of a later watch that continues this one. `None`: not all of the state was returned yet.
     pub fn position(&self) -> Option<Index> {
-        self.follow.position()
+        self.0.position()
     }
 
     /// Begins again as if there had been no `since`: with the state, if it was asked for.
     pub fn restart(&mut self) {
-        self.follow.restart();
-        if let Some(call) = self.call.take() {
-            self.clerk.forget(call);
-        }
-    }
-
-    /// The call in flight, or a new one.
-    fn call(&mut self) -> CallNumber {
-        if let Some(call) = self.call {
-            return call;
-        }
-        self.waited = Duration::ZERO;
-        *self.call.insert(self.clerk.submit(self.follow.ask(), Duration::MAX))
+        self.0.restart();
     }
 }
 
-impl Iterator for Watch<'_> {
+impl Iterator for Watch {
     type Item = Result<Update, ClerkError>;
 
     /// Waits for the next update. It never returns `None`.
-    fn next(&mut self) -> Option<Result<Update, ClerkError>> {
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(block_on(self.0.update()))
+    }
+}
+
+impl AsyncWatch {
+    /// The next update. Dropping the future loses none.
+    pub async fn update(&mut self) -> Result<Update, ClerkError> {
+        poll_fn(|context| self.poll_update(context)).await
+    }
+
+    /// See [`Watch::position`].
+    pub fn position(&self) -> Option<Index> {
+        self.follow.position()
+    }
+
+    /// See [`Watch::restart`].
+    pub fn restart(&mut self) {
+        self.follow.restart();
+        self.call = None;
+    }
+
+    fn poll_update(&mut self, context: &mut Context<'_>) -> Poll<Result<Update, ClerkError>> {
         loop {
-            if let Some(update) = self.next_within(Duration::MAX).transpose() {
-                return Some(update);
+            if let Some(pause) = &mut self.pause {
+                let _ = ready!(Pin::new(pause).poll(context)); // the call fails, too
+                self.pause = None;
+            }
+            let call = self.call.get_or_insert_with(|| self.clerk.submit(self.follow.ask(), Follow::timeout(self.clerk.timeout)));
+            let taken = self.follow.take(ready!(Pin::new(call).poll(context)));
+            self.call = None;
+            self.pause = Some(self.backoff.after(&taken)).filter(|pause| !pause.is_zero()).map(|pause| self.clerk.sleep(pause));
+            if let Some(update) = taken.transpose() {
+                return Poll::Ready(update);
             }
         }
     }
 }
 
-impl Drop for Watch<'_> {
-    fn drop(&mut self) {
-        if let Some(call) = self.call.take() {
-            self.clerk.forget(call);
-        }
+#[cfg(feature = "async")]
+impl futures_core::Stream for AsyncWatch {
+    type Item = Result<Update, ClerkError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_update(context).map(Some)
     }
 }

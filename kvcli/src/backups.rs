@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use backup::{Summary, Writer};
-use clerk::{Item, Range, Scan};
+use clerk::{Item, Range};
 use raft::ClusterId;
 use serde::Serialize;
 use tempfile::NamedTempFile;
@@ -24,7 +24,7 @@ use crate::failure::{Failure, plainly};
 use crate::interrupts::Interrupts;
 use crate::output::{document, say};
 use crate::progress::Progress;
-use crate::scans;
+use crate::scans::{self, Scan};
 use crate::settings::Settings;
 
 /// The last millisecond of the year 9999.

@@ -21,11 +21,11 @@ use self::caches::{Caches, Reads};
 use self::load::{KEYS, Load};
 pub(crate) use self::meter::Report;
 use self::watchers::Watchers;
-use clerk::clerk::{Finished, Options, local, new_core};
 use clerk::core::Core;
-use clerk::error::ClerkError;
+use clerk::error::{ClerkError, local};
 use clerk::namespace::Namespace;
-use clerk::transport::Transport;
+use clerk::transport::{Finished, Transport};
+use clerk::{Options, new_core};
 
 /// Interval of checks that depend only on time: the phases, and calls to be repeated.
 const TICK_US: u64 = 2_000;

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, CallNumber, Clerk, ClerkError, Op, Overview, Token, Tried, Written};
+use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Op, Overview, Token, Tried, Written};
 
 use crate::escape::escape;
 use crate::failure::Failure;
@@ -14,7 +14,7 @@ use crate::settings::{Settings, clerk, finish_line};
 const QUIET: Duration = Duration::from_secs(1);
 
 /// Runs one call. `finish` returns the command that settles it, if its outcome is unknown.
-pub(crate) fn run(clerk: &mut Clerk, ask: Ask, settings: &Settings, finish: impl Fn(&Token) -> String) -> Result<Answer, Failure> {
+pub(crate) fn run(clerk: &mut Driver, ask: Ask, settings: &Settings, finish: impl Fn(&Token) -> String) -> Result<Answer, Failure> {
     let interrupts = Interrupts::catch()?;
     let hint = |error: &ClerkError| hint(error, settings);
     let wrap = |error: ClerkError| Failure::Clerk { finish: error.resume().map(&finish), hint: hint(&error), error };
@@ -68,7 +68,7 @@ pub(crate) fn settle(settings: &Settings, op: Op<'_>, name: &str, arguments: &st
     }
 }
 
-fn waiting(clerk: &Clerk, call: CallNumber, settings: &Settings) -> String {
+fn waiting(clerk: &Driver, call: CallNumber, settings: &Settings) -> String {
     let mut text = format!("waiting up to {} (Ctrl-C ends it)", humantime::format_duration(settings.timeout));
     for tried in clerk.tried(call) {
         text += &format!("\n  {}", escape(tried.to_string().as_bytes())); // the text may come from a node

@@ -22,11 +22,11 @@ const TEMPLATE: &str = "\
 {usage-heading} {usage}
 
 Data:
-  put KEY [VALUE]      write a value (also: set)
-  append KEY [VALUE]   add to the end of a value
+  put KEY VALUE        write a value (also: set)
+  append KEY VALUE     add to the end of a value
   get KEY...           print a value, or several as of one moment
   delete KEY           remove a key (also: del, rm)
-  cas KEY [VALUE]      write a value if the key is as expected
+  cas KEY VALUE        write a value if the key is as expected
   incr KEY [N]         add to a number
   lease ...            manage leases, whose keys expire unless renewed
   lock NAME ...        run a command while holding a lock
@@ -57,7 +57,7 @@ Options:
 ";
 
 const AFTER_HELP: &str = "
-VALUE is literal. Left out, or `-`: all bytes of standard input. In scripts: kvcli put --literal -- \"$key\" \"$value\"
+VALUE is literal, but `-` means all bytes of standard input. In scripts: kvcli put --literal -- \"$key\" \"$value\"
 
 Exit codes: 0 done; 1 no (missing key, lost cas, not healthy, no such member); 2 usage; 3 not done, safe to retry; 4 unknown, the write may have happened;
 5 refused (another cluster, no permission); 6 rejected (too large, empty key); 7 changes that are no longer kept; 74 local I/O; 130 interrupted; 141 closed pipe.
@@ -146,7 +146,10 @@ pub(crate) fn definition() -> clap::Command {
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Write VALUE under KEY, and wait until a majority has it on disk. Exits 4 if the outcome is unknown.
-    #[command(visible_alias = "set", after_help = "Examples:\n  kvcli put greeting hello\n  kvcli put --ttl 10m session/17 < session.json")]
+    #[command(
+        visible_alias = "set",
+        after_help = "Examples:\n  kvcli put greeting hello\n  kvcli put --ttl 10m session/17 - < session.json"
+    )]
     Put {
         #[command(flatten)]
         lease: LeaseArgs,
@@ -203,9 +206,9 @@ pub(crate) enum Command {
     },
     /// Run COMMAND while holding the lock NAME, and exit with its exit code. If the lock is lost meanwhile, the exit code is never 0.
     ///
-    /// COMMAND follows `--`. It is stopped before another client can get the lock, unless kvcli itself is paused or killed.
+    /// COMMAND follows `--`. All its processes are stopped before another client can get the lock, even if kvcli is killed.
     /// KV_LOCK_TOKEN is set for COMMAND: a transaction with `check-lock NAME TOKEN` changes nothing once the lock has been lost. Without COMMAND it prints
-    /// the token and holds the lock until Ctrl-C.
+    /// the token and holds the lock until Ctrl-C, or until its parent process ends.
     #[command(after_help = "Examples:\n  kvcli lock backup -- ./backup.sh\n  kvcli lock --list")]
     Lock(LockArgs),
     /// Write several keys atomically if all checks hold. Waits until a majority has it on disk. Exits 1 if a check fails.
@@ -360,6 +363,9 @@ pub(crate) struct LockArgs {
     /// Exit with 1 if it is not free within this time; 0s: at once. By default, wait indefinitely.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     pub(crate) wait: Option<Duration>,
+    /// The time between SIGTERM and SIGKILL for processes that must end. It is shorter if the lock expires sooner.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration, requires = "command")]
+    pub(crate) grace: Duration,
     /// List the holders and waiters of locks.
     #[arg(long, conflicts_with_all = ["shared", "ttl", "wait", "command"])]
     pub(crate) list: bool,
@@ -433,7 +439,7 @@ pub(crate) struct DemoArgs {
 pub(crate) struct Write {
     /// Any bytes, at most 64 KiB.
     pub(crate) key: OsString,
-    /// Any bytes, at most 1 MiB. Left out, or `-`: all of standard input, nothing added or removed.
+    /// Any bytes, at most 1 MiB; required unless --file is given. `-`: all of standard input, nothing added or removed.
     #[arg(allow_hyphen_values = true, conflicts_with = "file")]
     pub(crate) value: Option<OsString>,
     /// Read the value from FILE.
@@ -446,7 +452,7 @@ pub(crate) struct Write {
 
 impl Write {
     pub(crate) fn reads_stdin(&self) -> bool {
-        self.file.is_none() && !self.literal && self.value.as_ref().is_none_or(|value| value == "-")
+        self.file.is_none() && !self.literal && self.value.as_ref().is_some_and(|value| value == "-")
     }
 }
 
@@ -562,7 +568,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<OsString>,
     /// Keep DIR equal to the keys that begin with PREFIX: a file for each, named by the rest of the key. COMMAND then runs after the start, and once for each
-    /// group of changes.
+    /// group of changes that has changed a file.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "to", "keys_only", "since", "with_state"])]
     pub(crate) into: Option<PathBuf>,
 }

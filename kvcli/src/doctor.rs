@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use clerk::overview::{Problem, Row};
-use clerk::{Clerk, Overview, Reason, Verdict};
+use clerk::{Driver, Overview, Reason, Verdict};
 use serde::Serialize;
 use wire::health::{NO_LEADER, Rule};
 use wire::status::NodeSetup;
@@ -42,7 +42,7 @@ impl Finding {
 
 pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    let look = |clerk: &mut Clerk| {
+    let look = |clerk: &mut Driver| {
         let overview = clerk.health().map_err(plainly)?;
         if overview.verdict == Verdict::Unreachable { Err(calls::unreachable(settings, &overview)) } else { Ok(overview) }
     };
@@ -192,7 +192,7 @@ struct Reading {
 }
 
 /// Compares the clock of each member with that of this machine. Leases need clocks that do not run fast.
-fn clocks(clerk: &mut Clerk, overview: &Overview) -> Result<Vec<Finding>, Failure> {
+fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failure> {
     let up: Vec<&Row> = overview.rows.iter().filter(|row| row.answer.is_ok()).collect();
     let mut read = || -> Vec<Option<Reading>> {
         let mut read = |row: &&Row| {

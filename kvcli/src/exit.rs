@@ -36,13 +36,13 @@ fn exit_code(failure: &Failure) -> u8 {
         Failure::Usage(_) | Failure::OtherInput(_) => 2,
         Failure::Clerk { error, .. } => match error {
             ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } => 3,
-            ClerkError::Declined { .. } => 1,
             ClerkError::Conflict { .. } | ClerkError::BufferLost { .. } => 3,
             ClerkError::Unknown { .. } => 4,
             ClerkError::Refused { .. } | ClerkError::Denied { .. } | ClerkError::Rejected { reason: RejectedReason::Level } => 5,
             ClerkError::Rejected { .. } => 6,
             ClerkError::PositionGone { .. } => 7,
             ClerkError::Local { .. } => 74,
+            _ => 1, // the cluster has said no
         },
         Failure::Lines { why, .. } => exit_code(why),
         Failure::Exited(code) => *code,

@@ -167,9 +167,9 @@ impl Failure {
                 | ClerkError::BufferLost { .. }
                 | ClerkError::Refused { resume: None, .. } => Some("not_done"),
                 ClerkError::Unknown { .. } | ClerkError::Refused { resume: Some(_), .. } => Some("unknown"),
-                ClerkError::Declined { .. } | ClerkError::PositionGone { .. } => Some("no"),
                 ClerkError::Denied { .. } | ClerkError::Rejected { .. } => Some("rejected"),
                 ClerkError::Local { .. } => None,
+                _ => Some("no"),
             },
         }
     }
@@ -192,11 +192,7 @@ fn what_became(error: &ClerkError) -> String {
             format!("refused: {}{token}", escape(message.as_bytes())) // the text comes from a node
         }
         ClerkError::Declined { message } | ClerkError::Denied { message } => escape(message.as_bytes()), // the text comes from a node
-        ClerkError::Rejected { .. }
-        | ClerkError::Conflict { .. }
-        | ClerkError::BufferLost { .. }
-        | ClerkError::PositionGone { .. }
-        | ClerkError::Local { .. } => error.to_string(),
+        _ => error.to_string(),
     }
 }
 

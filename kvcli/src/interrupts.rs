@@ -17,6 +17,7 @@ pub(crate) struct Interrupts {
     signals: SigSet,
     descriptor: SignalFd,
     last: Cell<Option<Signal>>,
+    is_typed: Cell<bool>,
 }
 
 impl Interrupts {
@@ -31,7 +32,7 @@ impl Interrupts {
         signals.thread_block().context("cannot block a signal").map_err(Failure::Local)?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         match SignalFd::with_flags(&signals, flags).context("cannot read signals") {
-            Ok(descriptor) => Ok(Interrupts { signals, descriptor, last: Cell::new(None) }),
+            Ok(descriptor) => Ok(Interrupts { signals, descriptor, last: Cell::new(None), is_typed: Cell::new(false) }),
             Err(error) => {
                 let _ = signals.thread_unblock();
                 Err(Failure::Local(error))
@@ -61,11 +62,17 @@ impl Interrupts {
         self.last.get().unwrap_or(Signal::SIGINT)
     }
 
+    /// Whether the last signal came from a key of the terminal, so that the whole process group got it.
+    pub(crate) fn was_typed(&self) -> bool {
+        self.is_typed.get()
+    }
+
     /// The next signal that has arrived.
     pub(crate) fn signal(&self) -> Option<Signal> {
         let received = self.descriptor.read_signal().ok().flatten()?;
         let signal = i32::try_from(received.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok());
         self.last.set(signal);
+        self.is_typed.set(received.ssi_code == nix::libc::SI_KERNEL && matches!(signal, Some(Signal::SIGINT | Signal::SIGQUIT)));
         signal
     }
 

@@ -1,9 +1,9 @@
 //! `lease`: grants, renews, ends and lists leases. Keys with a lease are deleted when it ends.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use clerk::{Answer, ClerkError, WriteOutcome};
+use clerk::{Answer, Ask, ClerkError, KeepAlive, WriteOutcome, since_boot};
 use serde::Serialize;
 use text::table;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op};
@@ -16,9 +16,6 @@ use crate::output::{self, document, say};
 use crate::settings::{Settings, clerk};
 
 const COLUMNS: [&str; 4] = ["LEASE", "TIME", "LEFT", "KEYS"];
-
-/// Pause after a renewal that failed: the lease may end soon.
-const AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Failure> {
     match command {
@@ -56,43 +53,41 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
         return Err(Failure::Usage("--resume settles a single renewal: leave --every out".to_owned()));
     }
     let mut clerk = clerk(settings)?;
-    let mut started = Instant::now();
-    let (remaining_ms, ttl_ms) = match clerk.leases() {
-        Ok(leases) => {
-            let status = leases.iter().find(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
-            (status.remaining_ms, status.ttl_ms)
-        }
-        // Listing leases needs the role to read all keys. Without it, assume that the lease lasts until the next renewal.
-        Err(ClerkError::Denied { .. }) => (ms(every) + 1, ms(every) + 1),
-        Err(error) => return Err(plainly(error)),
+    let asked = since_boot();
+    let Answer::Leases { leases, .. } = calls::run(&mut clerk, Ask::Leases { after: lease.0.get() - 1 }, settings, |_| String::new())?
+    else {
+        unreachable!("a request for leases is answered by leases")
     };
-    if every.as_millis() >= ttl_ms.into() {
-        let ttl = one_word(Duration::from_millis(ttl_ms));
+    let status = leases.first().filter(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
+    let mut kept = KeepAlive::existing(status, asked, every);
+    if every >= kept.ttl() {
+        let ttl = one_word(kept.ttl());
         return Err(Failure::Usage(format!(
             "--every: the lease lasts {ttl}, so it must be renewed more often: a third of that is a good choice"
         )));
     }
-    let mut lasts = Duration::from_millis(remaining_ms);
     let interrupts = Interrupts::catch()?;
-    loop {
-        let start = Instant::now();
-        let call = clerk.submit(Op::Lease(LeaseOp::Keep { lease }).into(), settings.timeout.min(lasts.saturating_sub(started.elapsed())));
-        let pause = match clerk.wait(call) {
-            Ok(Answer::Written(written)) if written.outcome == WriteOutcome::LeaseNotFound => return Err(not_found(lease)),
-            Ok(_) => {
-                (started, lasts) = (start, Duration::from_millis(ttl_ms));
-                every
-            }
-            Err(error @ (ClerkError::NotDone { .. } | ClerkError::Unknown { .. })) if started.elapsed() < lasts => {
-                eprintln!("{}\ntrying again", plainly(error).text());
-                every.min(AFTER_FAILURE)
-            }
-            Err(error) => return Err(plainly(error)),
-        };
-        if interrupts.within(pause)? {
-            return Err(Failure::Stopped(interrupts.last()));
+    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
+    // The first error since the last renewal.
+    let mut failure = None;
+    let ended = loop {
+        let expires = kept.expires();
+        match clerk.keep_alive(&mut kept, Duration::MAX) {
+            Err(ClerkError::LeaseNotFound) => break not_found(lease),
+            Err(error) if kept.has_ended() => break plainly(error),
+            Err(error) if failure.is_none() => eprintln!("{}\ntrying again", failure.insert(plainly(error)).text()),
+            Ok(()) if expires < kept.expires() => failure = None,
+            _ => {}
         }
-    }
+        if interrupts.came() {
+            break Failure::Stopped(interrupts.last());
+        }
+        if kept.has_ended() {
+            break failure.unwrap_or_else(|| Failure::No(format!("the lease {lease} was not renewed in time, and may have ended")));
+        }
+    };
+    clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
+    Err(ended)
 }
 
 fn list(settings: &Settings) -> Result<(), Failure> {

@@ -11,6 +11,7 @@ mod doctor; // `kvcli doctor`
 mod escape; // escapes bytes for a terminal
 mod exit; // exit codes
 mod failure; // errors and their texts
+mod habits; // hints for commands of other tools
 mod interrupts; // Ctrl-C and other signals
 mod json; // the JSON output for scripts
 mod leases; // `kvcli lease`
@@ -29,6 +30,7 @@ mod scans; // `scan` and `dump`
 mod settings; // options and environment variables
 mod shared_clerk; // one clerk for many commands
 mod shell; // `kvcli shell`
+mod supervisor; // controls the processes of a command
 mod terminal; // size and colours of the terminal
 mod tls_files; // `--tls-ca`, `--token-file` and the like
 mod transactions; // `kvcli txn`

@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Context;
-use clerk::{Answer, Ask, CallNumber, Clerk, ClerkError, Op, Token};
+use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Op, Token};
 use nix::sys::signal::Signal;
 use wire::limits::SESSION_WINDOW;
 
@@ -87,7 +87,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
 }
 
 struct Load<'a> {
-    clerk: &'a mut Clerk,
+    clerk: &'a mut Driver,
     reader: LineReader,
     settings: &'a Settings,
     /// Lines that were read and not sent.

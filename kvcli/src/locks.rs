@@ -1,19 +1,16 @@
 //! `lock`: runs a command, or just waits, while it holds a lock.
 
-mod group; // the processes of the command
-
 use std::ffi::OsString;
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
-use clerk::{Clerk, ClerkError, Lock, LockClaim};
+use clerk::{ClerkError, Driver, KeepAlive, LockClaim};
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use serde::Serialize;
 use text::table;
 
-use self::group::Group;
 use crate::cli::{LockArgs, Mode, one_word};
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
@@ -21,6 +18,7 @@ use crate::interrupts::{Interrupts, ending_signals};
 use crate::json;
 use crate::output::{self, document, say};
 use crate::settings::{Settings, clerk};
+use crate::supervisor::{Order, Supervised, caught_signals};
 
 const COLUMNS: [&str; 5] = ["LOCK", "TOKEN", "STATE", "KIND", "LEFT"];
 
@@ -39,138 +37,160 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
         return Err(Failure::Usage("there is no command after --".to_owned()));
     }
     let name = settings.namespace.stored_key(name).map_err(|reason| plainly(ClerkError::Rejected { reason }))?;
-    let began = Instant::now();
-    let lock = clerk.claim_lock(name.clone(), args.shared, args.ttl).map_err(not_run)?;
-    let mut caught = ending_signals();
-    caught.extend([Signal::SIGQUIT, Signal::SIGCHLD, Signal::SIGTTOU]);
-    let signals = Interrupts::of(&caught)?;
+    // Under `nohup` it is meant to outlive its parent.
+    let parent = Some(Pid::parent()).filter(|_| args.command.is_empty() && ending_signals().contains(&Signal::SIGHUP));
+    let (until, mut lock) = (args.wait.and_then(|wait| Instant::now().checked_add(wait)), KeepAlive::lock(&name, args.shared, args.ttl));
+    clerk.keep_alive(&mut lock, Duration::MAX).map_err(plainly)?;
+    let signals = Interrupts::of(&caught_signals())?;
     clerk.watch_descriptor(signals.descriptor()).map_err(plainly)?;
-    let result = held(&mut clerk, lock, &name, began, args, settings, &signals);
+    let result = Holder { clerk: &mut clerk, lock, args, settings, signals: &signals, parent }.run(&name, until);
     clerk.unwatch_descriptor(signals.descriptor()).map_err(plainly)?;
     result
 }
 
-/// The command has not run. If there is a claim, it ends by itself.
-fn not_run(error: ClerkError) -> Failure {
-    match error {
-        ClerkError::Unknown { endpoints, .. } => plainly(ClerkError::NotDone { endpoints }),
-        error => plainly(error),
-    }
+struct Holder<'a> {
+    clerk: &'a mut Driver,
+    lock: KeepAlive,
+    args: &'a LockArgs,
+    settings: &'a Settings,
+    signals: &'a Interrupts,
+    /// Without a command: the process for which the lock is held.
+    parent: Option<Pid>,
 }
 
-/// Waits for the lock, runs the command or waits for a signal, and releases the lock.
-fn held(
-    clerk: &mut Clerk,
-    mut lock: Lock,
-    name: &[u8],
-    began: Instant,
-    args: &LockArgs,
-    settings: &Settings,
-    signals: &Interrupts,
-) -> Result<(), Failure> {
-    while !lock.is_held() {
-        let left = args.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.elapsed()));
-        let signal = received(signals);
-        if signal.is_some() || left.is_zero() {
-            return Err(match (signal, clerk.unlock(lock)) {
-                (Some(signal), _) => Failure::Stopped(signal),
-                (None, Ok(_)) => taken(clerk, name, args),
-                (None, Err(error)) => not_run(error),
-            });
+impl Holder<'_> {
+    /// Waits for the lock, runs the command or waits for a signal, and releases the lock.
+    fn run(&mut self, name: &[u8], until: Option<Instant>) -> Result<(), Failure> {
+        let held = match self.acquire(until) {
+            Ok(true) if !self.args.command.is_empty() => return self.run_command(),
+            Ok(true) => self.hold(),
+            Ok(false) => {
+                return Err(match self.clerk.release(&self.lock) {
+                    Ok(()) | Err(ClerkError::LockLost) => taken(self.clerk, name, self.args),
+                    Err(ClerkError::Unknown { endpoints, .. }) => plainly(ClerkError::NotDone { endpoints }), // the claim expires
+                    Err(error) => plainly(error),
+                });
+            }
+            Err(failure) => Err(failure),
+        };
+        let _ = self.clerk.release(&self.lock); // without an answer the claim expires
+        held
+    }
+
+    /// Returns whether the lock is held, with enough time left to start a command.
+    fn acquire(&mut self, until: Option<Instant>) -> Result<bool, Failure> {
+        while !self.lock.is_held() || self.lock.remaining() < self.lock.ttl() / 2 {
+            self.check()?;
+            let left =
+                until.filter(|_| !self.lock.is_held()).map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+            if left.is_zero() {
+                return Ok(false);
+            }
+            let kept = self.clerk.keep_alive(&mut self.lock, left);
+            if self.lock.has_ended() {
+                return Err(match kept {
+                    Ok(()) | Err(ClerkError::Unknown { .. }) => lost(self.args),
+                    Err(error) => plainly(error),
+                });
+            }
         }
-        clerk.wait_for_lock(&mut lock, left).map_err(plainly)?;
+        Ok(true)
     }
-    if args.command.is_empty() {
-        let result = wait(clerk, &mut lock, args, settings, signals);
-        let _ = clerk.unlock(lock); // without an answer the claim ends by itself
-        return result;
+
+    /// Fails if the lock is no longer wanted.
+    fn check(&self) -> Result<(), Failure> {
+        if let Some(signal) = self.next_signal() {
+            return Err(Failure::Stopped(signal));
+        }
+        match self.parent.filter(|parent| *parent != Pid::parent()) {
+            Some(parent) => {
+                Err(Failure::No(format!("the parent process {parent} has ended, so the lock is released. To keep it, use nohup")))
+            }
+            None => Ok(()),
+        }
     }
-    let result = run_command(clerk, &mut lock, args, settings, signals);
-    let left = lock.left();
-    match clerk.unlock(lock) {
-        Ok(true) => {}
-        Err(_) if !left.is_zero() => output::warn(settings.mode, &format!("no node answers: the lock expires in {}", shown_time(left))),
-        _ if result.is_ok() => return Err(lost(args)),
-        _ => output::warn(settings.mode, "the lock was lost while the command ran"),
+
+    fn next_signal(&self) -> Option<Signal> {
+        std::iter::from_fn(|| self.signals.signal()).find(|signal| *signal != Signal::SIGCHLD)
     }
-    result
+
+    /// Prints the token, and holds the lock as long as it is wanted.
+    fn hold(&mut self) -> Result<(), Failure> {
+        let token = self.lock.token().0;
+        say(|out| match self.settings.mode {
+            Mode::Json | Mode::Jsonl => document(out, &Held { token }),
+            _ => writeln!(out, "{token}"),
+        })?;
+        let mut warned = None;
+        while self.lock.is_held() {
+            self.check()?;
+            self.renew(&mut warned);
+        }
+        Err(lost(self.args))
+    }
+
+    /// Reports only the first failure after each renewal. `warned` is the expiry at the time of the last report.
+    fn renew(&mut self, warned: &mut Option<Duration>) {
+        if let Err(error) = self.clerk.keep_alive(&mut self.lock, Duration::MAX)
+            && warned.replace(self.lock.expires()) != Some(self.lock.expires())
+        {
+            output::warn(self.settings.mode, &format!("cannot renew the lock: {}", escape(error.to_string().as_bytes())));
+        }
+    }
+
+    fn deadlines(&self) -> Order {
+        let [stop, kill] = [TERM_LEFT, KILL_LEFT].map(|part| self.lock.expires().saturating_sub(self.lock.ttl().mul_f64(part)));
+        Order::Deadlines { stop, kill }
+    }
+
+    /// Releases the lock only when all processes of the command are known to have ended. Otherwise it expires.
+    fn run_command(&mut self) -> Result<(), Failure> {
+        let mut command = Supervised::start(&self.args.command, &[Order::Grace(self.args.grace), self.deadlines()], |command| {
+            command.env("KV_LOCK_TOKEN", self.lock.token().0.to_string());
+            Ok(())
+        })?;
+        let mut warned = None;
+        let report = loop {
+            while self.next_signal().is_some() {
+                command.pass_on(self.signals, false);
+            }
+            if let Some(report) = command.ended()? {
+                break report;
+            }
+            self.renew(&mut warned);
+            command.order(self.deadlines());
+        };
+        let warn = |warning: &str| output::warn(self.settings.mode, warning);
+        if let Some(error) = &report.error {
+            warn(&format!("cannot run {}: {error}", escape(self.args.command[0].as_bytes())));
+        }
+        let left = self.lock.remaining();
+        let is_lost = match self.clerk.release(&self.lock) {
+            Ok(()) => false,
+            Err(ClerkError::LockLost) => true,
+            Err(_) if left.is_zero() => true,
+            Err(_) => {
+                warn(&format!("the lock could not be released: it expires within {}", shown_time(left)));
+                false
+            }
+        };
+        while self.next_signal().is_some() {} // they were meant for the command
+        match report.code {
+            0 if is_lost || report.is_late => return Err(lost(self.args)), // it may not have finished its work
+            0 => return Ok(()),
+            _ if report.is_late => warn("the lock could not be renewed in time, so the command was stopped"),
+            _ if is_lost => warn("the lock was lost while the command ran"),
+            _ => {}
+        }
+        Err(Failure::Exited(report.code))
+    }
 }
 
 fn lost(args: &LockArgs) -> Failure {
     Failure::No(format!("the lock {} was lost: it could not be renewed in time, or was released", shown(args.name.as_ref())))
 }
 
-/// The next signal that is meant for us or for the command.
-fn received(signals: &Interrupts) -> Option<Signal> {
-    let mut first = None;
-    while let Some(signal) = signals.signal() {
-        first = first.or(Some(signal).filter(|signal| ![Signal::SIGCHLD, Signal::SIGTTOU].contains(signal)));
-    }
-    first
-}
-
-/// Prints the token, and holds the lock until a signal comes.
-fn wait(clerk: &mut Clerk, lock: &mut Lock, args: &LockArgs, settings: &Settings, signals: &Interrupts) -> Result<(), Failure> {
-    let token = lock.token().0;
-    say(|out| match settings.mode {
-        Mode::Json | Mode::Jsonl => document(out, &Held { token }),
-        _ => writeln!(out, "{token}"),
-    })?;
-    while lock.is_held() {
-        if let Some(signal) = received(signals) {
-            return Err(Failure::Stopped(signal));
-        }
-        clerk.keep_lock(lock, Duration::MAX).map_err(plainly)?;
-    }
-    Err(lost(args))
-}
-
-/// Runs a command while the lock is held. It ends before another client can get the lock.
-fn run_command(clerk: &mut Clerk, lock: &mut Lock, args: &LockArgs, settings: &Settings, signals: &Interrupts) -> Result<(), Failure> {
-    let group = match Group::start(&args.command, lock.token().0) {
-        Ok(group) => group,
-        Err(error) => {
-            output::warn(settings.mode, &format!("cannot run {}: {error}", escape(args.command[0].as_bytes())));
-            return Err(Failure::Exited(if error.kind() == ErrorKind::NotFound { 127 } else { 126 })); // as a shell does
-        }
-    };
-    let [term_left, kill_left] = [TERM_LEFT, KILL_LEFT].map(|part| lock.ttl().mul_f64(part));
-    let (mut is_lost, mut is_told) = (false, false);
-    let code = loop {
-        if let Some(code) = group.ended(|| kill_left < lock.left()).context("cannot wait for the command").map_err(Failure::Local)? {
-            break code;
-        }
-        if let Some(signal) = received(signals) {
-            is_told = true;
-            group.send(signal);
-        }
-        if lock.left() <= term_left && !is_lost {
-            clerk.keep_lock(lock, term_left / 4).map_err(plainly)?; // perhaps only this process was paused
-        }
-        let left = lock.left();
-        let is_late = left <= term_left && !std::mem::replace(&mut is_lost, true);
-        if is_late {
-            output::warn(settings.mode, "the lock could not be renewed in time: stopping the command");
-        }
-        if left <= kill_left {
-            group.send(Signal::SIGKILL);
-        } else if is_late {
-            group.send(Signal::SIGTERM);
-        }
-        let until = left.saturating_sub(if is_lost { kill_left } else { term_left });
-        clerk.keep_lock(lock, until.max(Duration::from_millis(1))).map_err(plainly)?;
-    };
-    if is_lost || is_told {
-        group.send(Signal::SIGKILL); // the remaining processes of the group
-    }
-    match code {
-        0 if is_lost => Err(lost(args)), // it may not have finished its work
-        0 => Ok(()),
-        code => Err(Failure::Exited(code)),
-    }
-}
-
-fn taken(clerk: &mut Clerk, name: &[u8], args: &LockArgs) -> Failure {
+fn taken(clerk: &mut Driver, name: &[u8], args: &LockArgs) -> Failure {
     let claims = clerk.locks(name).unwrap_or_default();
     let holders = claims.iter().filter(|claim| claim.held && claim.name == name);
     let holders: Vec<String> = holders.map(|claim| format!("token {}, {} left", claim.token.0, left(claim))).collect();
@@ -190,7 +210,7 @@ fn shown_time(time: Duration) -> String {
     one_word(Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
 }
 
-fn list(clerk: &mut Clerk, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
+fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(plainly)?;
     claims.iter_mut().for_each(|claim| drop(claim.name.drain(..settings.namespace.prefix().len())));
     let shown: Vec<Listed<'_>> = claims.iter().map(Listed::new).collect();

@@ -111,6 +111,8 @@ pub(crate) struct Items {
     keys_only: bool,
     key_width: usize,
     headed: bool,
+    /// A table cuts values so that its lines are no longer than this.
+    line_width: usize,
 }
 
 /// A longer key does not widen the column.
@@ -118,7 +120,12 @@ const KEY_WIDTH_MAX: usize = 48;
 
 impl Items {
     pub(crate) fn new(mode: Mode, keys_only: bool) -> Items {
-        Items { mode, keys_only, key_width: 3, headed: false }
+        Items { mode, keys_only, key_width: 3, headed: false, line_width: usize::MAX }
+    }
+
+    /// Cuts long values in a table, if the output is a terminal.
+    pub(crate) fn fitted(self) -> Items {
+        if io::IsTerminal::is_terminal(&io::stdout()) { Items { line_width: Terminal::now().width, ..self } } else { self }
     }
 
     pub(crate) fn write(&mut self, out: &mut impl Write, items: &[Item]) -> io::Result<()> {
@@ -141,10 +148,23 @@ impl Items {
         for (key, item) in keys.iter().zip(items) {
             match self.keys_only {
                 true => writeln!(out, "{key:width$}  {:>7}", item.version)?,
-                false => writeln!(out, "{key:width$}  {:>7}  {}", item.version, escape(&item.value))?,
+                false => {
+                    let start = format!("{key:width$}  {:>7}  ", item.version);
+                    writeln!(out, "{start}{}", cut(&item.value, self.line_width.saturating_sub(start.chars().count())))?;
+                }
             }
         }
         Ok(())
+    }
+}
+
+/// The escaped value, or its start and its length if it has more than `width` characters.
+fn cut(value: &[u8], width: usize) -> String {
+    let (text, end) = (escape(value), format!("... ({} bytes)", value.len()));
+    if text.chars().count() <= width.max(end.len()) {
+        text
+    } else {
+        text.chars().take(width.saturating_sub(end.len())).chain(end.chars()).collect()
     }
 }
 
@@ -338,6 +358,17 @@ pub(crate) mod tests {
             show(&mut out, mode).unwrap();
             String::from_utf8_lossy(&out).into_owned()
         })
+    }
+
+    #[test]
+    fn a_table_cuts_long_values_to_the_width_of_the_terminal() {
+        let item = |len| Item { key: b"k".into(), value: vec![b'v'; len], version: 1, modified: raft::Index(1), lease: None };
+        let mut out = Vec::new();
+        Items { line_width: 32, ..Items::new(Mode::Table, false) }.write(&mut out, &[item(18), item(19)]).unwrap();
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            "KEY  VERSION  VALUE\nk          1  vvvvvvvvvvvvvvvvvv\nk          1  vvvv... (19 bytes)\n"
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Parses the command line, and refuses options where a script may have meant a value.
 //!
 //! `kvcli put k "$value"` must store the content of `$value` or fail. If that is `--timeout=1s` or `-h`, the parser sees an option and no value. It
-//! would store an empty standard input or print the help, and exit with 0.
+//! would read a file or print the help, and exit with 0.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -13,6 +13,7 @@ use clap::parser::ValueSource;
 use text::words::quote;
 
 use crate::cli::{self, Cli, PLAIN};
+use crate::habits;
 
 /// The first word is the name of the program.
 pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
@@ -26,11 +27,13 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     match &parsed {
         Ok(cli) if cli.command.write().is_some_and(|write| write.value.is_none()) => {
             // An option and its argument may be the two words of a `$value` without quotes. But `--file f` says where the value is.
-            let count_max = if cli.command.reads_stdin() { 2 } else { 1 };
+            let has_no_file = cli.command.write().is_some_and(|write| write.file.is_none());
+            let count_max = if has_no_file { 2 } else { 1 };
             let mut candidates =
                 (1..=count_max).flat_map(|count| words[1..].windows(count).enumerate().map(move |(at, some)| (at + 1, some)));
             match candidates.find(|(at, some)| could_be_value(words, *at, some.len())) {
                 Some((_, some)) => Err(in_place_of_value(some, cli.command.name())),
+                None if has_no_file => Err(no_value(cli.command.name())),
                 None => parsed,
             }
         }
@@ -38,6 +41,7 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
             Some(name) => Err(help_beside_operand(&name)),
             None => parsed,
         },
+        Err(error) if let Some(hint) = habits::hint(error, words) => Err(refuse(&hint)),
         _ => parsed,
     }
 }
@@ -66,6 +70,14 @@ fn command_with_operand(words: &[OsString]) -> Option<String> {
     let is_given = |operand: &clap::Arg| matches.value_source(operand.get_id().as_str()) == Some(ValueSource::CommandLine);
     let has_operand = definition.find_subcommand(name)?.get_positionals().any(is_given);
     has_operand.then(|| name.to_owned())
+}
+
+fn no_value(name: &str) -> clap::Error {
+    refuse(&format!(
+        "VALUE is missing. Is it a variable without quotes?\n  \
+         for an empty value:  kvcli {name} ... KEY ''\n  \
+         for standard input:  kvcli {name} ... KEY -"
+    ))
 }
 
 fn in_place_of_value(words: &[OsString], name: &str) -> clap::Error {
@@ -103,25 +115,25 @@ mod tests {
             ("put k --timeout=1s", "--timeout=1s"),
             ("append k --output=json", "--output=json"),
             ("put k -ojson", ""),
-            ("put -- k", ""),
+            ("put -- k -", ""),
             ("put k --", "--"),
             ("put k --timeout 1s", "--timeout 1s"),
             ("append k -o json", "-o json"),
             ("put k --timeout 1s -", ""),
             ("put k --timeout 1s v", ""),
-            ("put --timeout 1s k", ""),
+            ("put --timeout 1s k -", ""),
             ("cas k --timeout=1s --expect=1", "--timeout=1s"),
             ("cas --expect 1 k --timeout=1s", "--timeout=1s"),
-            ("cas k --absent", ""),
-            ("cas --expect=1 k", ""),
-            ("put --timeout=1s k", ""),
-            ("--timeout 1s -o json put k", ""),
+            ("cas k --absent -", ""),
+            ("cas --expect=1 k -", ""),
+            ("put --timeout=1s k -", ""),
+            ("--timeout 1s -o json put k -", ""),
             ("put k --timeout=1s -", ""),
             ("put k --timeout=1s v", ""),
             ("put k --file=f", "--file=f"),
             ("put k --file f", ""),
             ("put --file=f k", ""),
-            ("put --timeout=1s VALUE", ""),
+            ("put --timeout=1s VALUE -", ""),
         ] {
             match parse_line(line) {
                 Ok(_) => assert_eq!(word, "", "{line}"),
@@ -130,6 +142,27 @@ mod tests {
                     assert!(!word.is_empty() && text.contains(&format!("`{word}` is in the place of VALUE")), "{line}: {text}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn slips_and_commands_of_other_tools_get_the_right_command() {
+        for (line, hint) in [
+            ("put k", "kvcli put ... KEY -"),
+            ("append k", "VALUE is missing"),
+            ("cas k --absent", "VALUE is missing"),
+            ("get --prefix app/", "kvcli scan PREFIX"),
+            ("--namespace get watch app/ --prefix", "kvcli watch PREFIX"),
+            ("ls --prefix=app/", "kvcli scan PREFIX"),
+            ("elect x", "kvcli lock NAME"),
+            ("--endpoints a snapshot save f", "kvcli backup FILE"),
+            ("endpoint health", "kvcli status"),
+            ("move-leader 1", "kvcli transfer-leader"),
+            ("lease keep-alive 1", "kvcli lease keep"),
+            ("stauts", "'status'"),
+        ] {
+            let error = parse_line(line).unwrap_err();
+            assert!(error.use_stderr() && error.to_string().contains(hint), "{line}: {error}");
         }
     }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use crate::cli::{self, Cli, Command};
 use crate::shared_clerk::SharedClerk;
-use crate::{commands, demo, exit, parse, shell};
+use crate::{commands, demo, exit, parse, shell, supervisor};
 
 /// The command line, for manual pages and completions.
 pub fn definition() -> clap::Command {
@@ -17,6 +17,9 @@ pub fn definition() -> clap::Command {
 pub fn main() -> ExitCode {
     exit_70_on_panic();
     let words: Vec<OsString> = std::env::args_os().collect();
+    if words.first().is_some_and(|name| name == supervisor::NAME) {
+        return ExitCode::from(exit::report(supervisor::main(&words[1..]), false));
+    }
     ExitCode::from(match parse::parse(&words) {
         Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo), // the settings are for clients of other clusters
         Ok(cli) => {

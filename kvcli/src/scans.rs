@@ -1,11 +1,14 @@
 //! `scan` and `dump`: print any number of keys as of one point in time, with at most two pages in memory.
 
+mod pages; // fetches the pages
+
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 
-use clerk::{Answer, Ask, ClerkError, Item, Range, Scan};
+use clerk::{Answer, Ask, ClerkError, Item, Range};
 use raft::ClusterId;
 
+pub(crate) use self::pages::Scan;
 use crate::calls;
 use crate::cli::{Mode, RangeArgs, ScanArgs};
 use crate::escape::escape;
@@ -16,7 +19,7 @@ use crate::output::{self, Items, say};
 use crate::settings::{Settings, clerk};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
-    let mut items = Items::new(settings.mode, args.range.keys_only);
+    let mut items = Items::new(settings.mode, args.range.keys_only).fitted();
     let range = Range { limit: args.limit, stale: args.stale, ..range(args.range) };
     stream(range, settings, |out, page| items.write(out, page)).map(|_| ())
 }

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 use std::time::Duration;
 
-use clerk::{Clerk, Options};
+use clerk::{Driver, Options};
 
 use crate::failure::{Failure, plainly};
 use crate::tls_files::TlsFiles;
@@ -23,7 +23,7 @@ pub(crate) struct ClerkGuard {
 
 #[derive(Debug)]
 struct StoredClerk {
-    clerk: Clerk,
+    clerk: Driver,
     endpoints: Vec<String>,
     timeout: Duration,
     tls: TlsFiles,
@@ -37,7 +37,7 @@ impl SharedClerk {
             Some(kept) => kept,
             None => {
                 let options = Options { timeout, ..tls.options()? };
-                let clerk = Clerk::new(endpoints.iter().cloned(), options).map_err(plainly)?;
+                let clerk = Driver::new(endpoints.iter().cloned(), options).map_err(plainly)?;
                 StoredClerk { clerk, endpoints: endpoints.to_vec(), timeout, tls: tls.clone() }
             }
         };
@@ -46,15 +46,15 @@ impl SharedClerk {
 }
 
 impl Deref for ClerkGuard {
-    type Target = Clerk;
+    type Target = Driver;
 
-    fn deref(&self) -> &Clerk {
+    fn deref(&self) -> &Driver {
         &self.kept.as_ref().expect("only drop takes it").clerk
     }
 }
 
 impl DerefMut for ClerkGuard {
-    fn deref_mut(&mut self) -> &mut Clerk {
+    fn deref_mut(&mut self) -> &mut Driver {
         &mut self.kept.as_mut().expect("only drop takes it").clerk
     }
 }

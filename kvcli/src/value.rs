@@ -61,7 +61,7 @@ impl Source {
             // With `=`, since the name may begin with a dash.
             Source::File(path) => format!("--file={} {behind}{key_text}", quote(path.as_os_str().as_bytes())),
             Source::Stdin if value.len() > REPEATED_LEN_MAX || value.contains(&0) => {
-                format!("{behind}{key_text} # with the same standard input")
+                format!("{behind}{key_text} - # with the same standard input")
             }
             Source::Literal(_) | Source::Stdin => {
                 let literal = if value == b"-" { "--literal " } else { "" };
@@ -93,7 +93,6 @@ mod tests {
         assert_eq!(Source::of(&write(Some("-1"), false)), Source::Literal(b"-1".to_vec()));
         assert_eq!(Source::of(&write(Some(""), false)), Source::Literal(Vec::new()));
         assert_eq!(Source::of(&write(Some("-"), false)), Source::Stdin);
-        assert_eq!(Source::of(&write(None, false)), Source::Stdin);
         assert_eq!(Source::of(&write(Some("-"), true)), Source::Literal(b"-".to_vec()));
     }
 
@@ -113,7 +112,7 @@ mod tests {
         assert_eq!(literal("-o"), "-- k -o");
         assert_eq!(literal("-"), "--literal -- k -");
         assert_eq!(Source::Stdin.repeat(OsStr::new("-k"), b"a\n"), r"-- -k $'a\n'");
-        assert_eq!(Source::Stdin.repeat(OsStr::new("k"), &[0]), "k # with the same standard input");
+        assert_eq!(Source::Stdin.repeat(OsStr::new("k"), &[0]), "k - # with the same standard input");
         assert_eq!(Source::File("a b".into()).repeat(OsStr::new("k"), b"v"), "--file='a b' k");
     }
 

@@ -11,7 +11,7 @@ mod printer; // lines of output
 mod signals; // what ends a watch
 mod updates; // the stream from the cluster
 
-use clerk::{Answer, Ask, Clerk, Page, Update, WatchOptions};
+use clerk::{Answer, Ask, Driver, Page, Update, WatchOptions};
 use raft::Index;
 
 use self::event::Event;
@@ -47,7 +47,7 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
 }
 
 /// Prints every event, or runs the command for it. In the end it says where to resume.
-fn report(clerk: &mut Clerk, now: Index, args: &WatchArgs, settings: &Settings, signals: &Signals) -> Result<(), Failure> {
+fn report(clerk: &mut Driver, now: Index, args: &WatchArgs, settings: &Settings, signals: &Signals) -> Result<(), Failure> {
     let since = args.since.map(Index).or((!args.with_state).then_some(now));
     let options = WatchOptions { range: settings.namespace.range(scans::range(args.range.clone())), since, with_state: args.with_state };
     let mut updates = Updates::start(clerk, options, settings.namespace.prefix().len(), settings, signals);

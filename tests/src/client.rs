@@ -47,9 +47,6 @@ fn failed(error: ClerkError) -> Failed {
             Failed::NotDone(error.to_string())
         }
         ClerkError::Unknown { .. } => Failed::Unknown(error.to_string()),
-        ClerkError::Refused { .. } | ClerkError::Declined { .. } | ClerkError::Denied { .. } | ClerkError::Rejected { .. } => {
-            panic!("{error}")
-        }
-        ClerkError::PositionGone { .. } | ClerkError::Local { .. } => panic!("{error}"),
+        _ => panic!("{error}"),
     }
 }

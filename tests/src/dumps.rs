@@ -16,14 +16,14 @@ impl Dumps {
     /// Writes the keys.
     pub fn of(cluster: &Cluster, keys: usize) -> Dumps {
         let dumps = Dumps { keys };
-        let mut clerk = clerk(cluster);
+        let clerk = clerk(cluster);
         let value = |number| if number == 0 || number == keys - 1 { b"0".to_vec() } else { vec![b'v'; 80] };
         // A session has at most 64 pending calls; more would only wait inside the clerk.
         let numbers: Vec<usize> = (0..keys).collect();
         for some in numbers.chunks(1000) {
             let put = |number: &usize| Op::Put { key: &dumps.key(*number), value: &value(*number) }.into();
             let calls: Vec<_> = some.iter().map(|number| clerk.submit(put(number), WAIT_MAX)).collect();
-            calls.into_iter().for_each(|call| drop(clerk.wait(call).expect("a put is done")));
+            calls.into_iter().for_each(|call| drop(call.wait().expect("a put is done")));
         }
         dumps
     }
@@ -35,7 +35,7 @@ impl Dumps {
         let stop_writing = Stop(&stop); // also if this panics: the scope waits for the writer
         let seen = std::thread::scope(|scope| {
             let writer = scope.spawn(|| {
-                let mut clerk = clerk(cluster);
+                let clerk = clerk(cluster);
                 while !stop.load(Ordering::Relaxed) {
                     let number = (written.load(Ordering::Relaxed) + 1).to_string();
                     clerk.put(self.key(0), number.clone()).expect("a put is done");

@@ -104,11 +104,11 @@ impl Load {
     }
 
     /// For tests that mostly wait, and need no write in flight at a certain moment.
-    pub fn start_light(endpoints: &str, clients: usize, tls: Option<clerk::clerk::Tls>) -> Load {
+    pub fn start_light(endpoints: &str, clients: usize, tls: Option<clerk::Tls>) -> Load {
         Load::spawn(endpoints, clients, tls, if effort::is_quick() { QUICK_PAUSE } else { Duration::ZERO })
     }
 
-    fn spawn(endpoints: &str, clients: usize, tls: Option<clerk::clerk::Tls>, pause: Duration) -> Load {
+    fn spawn(endpoints: &str, clients: usize, tls: Option<clerk::Tls>, pause: Duration) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let done = Arc::new(AtomicUsize::new(0));
         let options = Options { timeout: Duration::from_secs(20), tls, ..Options::default() };

@@ -23,6 +23,11 @@ pub fn chaos() -> PathBuf {
     all().join("chaos")
 }
 
+/// An example of the crate `clerk`.
+pub fn example(name: &str) -> PathBuf {
+    build(&["--example", name]).join("examples").join(name)
+}
+
 /// A `kvnode` that supports one more level, as the next version will. It runs for seconds, so it is not optimised.
 pub fn kvnode_next() -> PathBuf {
     static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {

@@ -179,9 +179,7 @@ impl World {
                 let is_new = call.ask.op().is_some_and(|op| op.level() > 1);
                 must!(is_new, "only an operation above the level is refused because of it", "{call}");
             }
-            Err(
-                error @ (ClerkError::Denied { .. } | ClerkError::Rejected { .. } | ClerkError::Refused { .. } | ClerkError::Local { .. }),
-            ) => {
+            Err(error) => {
                 panic!("nothing that is asked here should end so: {error}")
             }
         }

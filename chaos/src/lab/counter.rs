@@ -30,7 +30,7 @@ fn wait_counter(stage: &mut Stage, nodes: &[String], count: u64) -> Result<(), F
     for name in nodes {
         let node = stage.cluster.nodes().iter().find(|node| node.name == *name).expect("a node");
         let options = Options { timeout: Duration::from_secs(1), ..Options::default() };
-        let mut clerk = Clerk::new([node.client_addr.clone()], options).map_err(|error| Ending::Internal.says(error))?;
+        let clerk = Clerk::new([node.client_addr.clone()], options).map_err(|error| Ending::Internal.says(error))?;
         loop {
             let found = clerk.get_stale(COUNTER).map(|reading| reading.value.map_or(0, |value| value.version));
             match found {

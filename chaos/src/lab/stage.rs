@@ -317,7 +317,7 @@ impl Caller {
         Caller { number: number + 100, endpoints: endpoints.clone(), timeout: *timeout, start: *start, ops: Arc::clone(ops), clerk: None }
     }
 
-    fn record(&mut self, call: Call, make: impl FnOnce(&mut Clerk, &Call) -> Ended) -> Result<Ended, Failure> {
+    fn record(&mut self, call: Call, make: impl FnOnce(&Clerk, &Call) -> Ended) -> Result<Ended, Failure> {
         let clerk = match &mut self.clerk {
             Some(clerk) => clerk,
             none => {

@@ -156,7 +156,7 @@ impl Client {
             let Asked { call, ask } = self.script.next();
             // A stale read may show the state of any earlier moment.
             let begun = if is_stale(&ask) { STALE_SINCE_NS } else { now_ns(self.options.start) };
-            let ended = perform_ask(&mut clerk, ask.clone(), self.options.timeout);
+            let ended = perform_ask(&clerk, ask.clone(), self.options.timeout);
             let needs_new_clerk = ended.outcome == Outcome::Unknown || ended.is_refused;
             self.record(Op::new(self.name().as_str(), call, begun), ask, ended)?;
             if needs_new_clerk {
@@ -233,7 +233,7 @@ impl Client {
     /// Another clerk, at another node, settles a write of unknown outcome. `tries`: the attempts so far. Returns whether there was an answer.
     fn settle(&mut self, unsettled: Unsettled, tries: usize) -> Result<bool, String> {
         let Unsettled { mut op, ask, token, .. } = unsettled;
-        let ended = settle(&mut self.clerk()?, token, ask.clone(), self.options.timeout);
+        let ended = settle(&self.clerk()?, token, ask.clone(), self.options.timeout);
         if let Some(error) = ended.local {
             return Err(error);
         }

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Waits until every lease has ended, so that no key expires while the final states are compared.
 pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(), Failure> {
     let began = Instant::now();
-    let mut clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
+    let clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
     loop {
         let leases =
             clerk.leases().map_err(|error| Ending::Late.says(format!("all faults are healed, but leases cannot be listed: {error}")))?;
@@ -36,9 +36,9 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
 /// that.
 pub(crate) fn kill_behind_a_write(cluster: &mut Cluster, endpoints: &[String], start: Instant) -> Result<Op, Failure> {
     let call = Call::Put { key: b"last".into(), value: b"acknowledged".into() };
-    let mut clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
+    let clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
     let mut op = Op::new("last", call.clone(), now_ns(start));
-    let ended = perform(&mut clerk, &call, TIMEOUT);
+    let ended = perform(&clerk, &call, TIMEOUT);
     let returned = now_ns(start);
     cluster.inject(&Fault::parse(&["restart", "all"]).expect("our own words"), None)?;
     ended.close(&mut op, returned);
@@ -77,12 +77,12 @@ pub(crate) fn finish(
 
 /// Reads every key of the history. An error: a key cannot be read.
 fn read_all(ops: &[Op], endpoints: &[String], timeout: Duration, start: Instant, reads: &mut Vec<Op>) -> Result<(), Failure> {
-    let mut clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
+    let clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
     let keys: BTreeSet<&[u8]> = ops.iter().flat_map(|op| op.call.keys()).collect();
     for key in keys {
         let call = Call::Get { key: key.to_vec() };
         let mut op = Op::new("final", call.clone(), now_ns(start));
-        let ended = perform(&mut clerk, &call, timeout);
+        let ended = perform(&clerk, &call, timeout);
         if let Some(error) = ended.local {
             return Err(Ending::Io.says(error));
         }
@@ -101,7 +101,7 @@ type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All keys and values of `source`: the cluster, or one node.
 fn state(source: &str, endpoints: &[String], stale: bool) -> Result<Items, Failure> {
-    let read = || scan(&mut clerk(endpoints)?, Range { stale, ..Range::default() });
+    let read = || scan(&clerk(endpoints)?, Range { stale, ..Range::default() });
     let (_, state) = read().map_err(|error| Ending::Late.says(format!("all faults are healed, but a scan of {source} fails: {error}")))?;
     Ok(state)
 }

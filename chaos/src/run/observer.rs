@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Options};
+use clerk::{Driver, Options};
 use serde::Serialize;
 
 /// A leader, seen for the first time.
@@ -34,7 +34,7 @@ impl Observer {
         let (stops, sees) = (Arc::clone(&stop), Arc::clone(&seen));
         let thread = std::thread::Builder::new().name("observer".into()).spawn(move || {
             let options = Options { timeout: TIMEOUT, ..Options::default() };
-            let new_clerk = || Clerk::new(&endpoints, options.clone());
+            let new_clerk = || Driver::new(&endpoints, options.clone());
             let Ok(mut clerk) = new_clerk() else { return };
             while !stops.load(Ordering::Relaxed) {
                 if let Ok(overview) = clerk.overview()

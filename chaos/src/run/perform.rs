@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, Op, Outcome};
-use clerk::{Ask, CallNumber, Clerk, ClerkError, Expect, Range, Token, WriteOutcome, Written};
+use clerk::{Ask, Clerk, ClerkError, Expect, Range, Token, WriteOutcome, Written};
 use sim::{STROKE, as_read, lengthen, shorten};
 use wire::{Condition, KeyWrite, Op as Write, OwnedTransaction};
 
@@ -84,17 +84,12 @@ impl Ended {
     /// A read without a reply has failed. A write without a definite reply may have happened.
     fn failed(error: &ClerkError) -> Ended {
         match error {
-            ClerkError::NotDone { .. } | ClerkError::Conflict { .. } | ClerkError::ScanLost { .. } | ClerkError::BufferLost { .. } => {
-                Ended::of(Outcome::Fail)
-            }
-            ClerkError::Declined { .. } | ClerkError::Denied { .. } | ClerkError::Rejected { .. } | ClerkError::PositionGone { .. } => {
-                Ended::of(Outcome::Fail)
-            }
             ClerkError::Refused { resume: None, .. } => Ended { is_refused: true, ..Ended::of(Outcome::Fail) },
             ClerkError::Unknown { resume, .. } | ClerkError::Refused { resume, .. } => {
                 Ended { token: resume.as_deref().cloned(), ..Ended::of(Outcome::Unknown) }
             }
             ClerkError::Local { .. } => Ended { local: Some(error.to_string()), ..Ended::of(Outcome::Unknown) },
+            _ => Ended::of(Outcome::Fail),
         }
     }
 }
@@ -105,12 +100,12 @@ pub(crate) fn now_ns(start: Instant) -> u64 {
 }
 
 /// Makes a call and waits for its end.
-pub(crate) fn perform(clerk: &mut Clerk, call: &Call, timeout: Duration) -> Ended {
+pub(crate) fn perform(clerk: &Clerk, call: &Call, timeout: Duration) -> Ended {
     perform_ask(clerk, ask(call), timeout)
 }
 
 /// The same for a request of the Clerk, which can also expect a version.
-pub(crate) fn perform_ask(clerk: &mut Clerk, ask: Ask, timeout: Duration) -> Ended {
+pub(crate) fn perform_ask(clerk: &Clerk, ask: Ask, timeout: Duration) -> Ended {
     if let Ask::Scan(range) = ask {
         return match scan(clerk, range) {
             Ok((position, items)) => Ended { position: Some(position), ..Ended::of(Outcome::Ok(Answer::List(items))) },
@@ -118,34 +113,22 @@ pub(crate) fn perform_ask(clerk: &mut Clerk, ask: Ask, timeout: Duration) -> End
         };
     }
     let read = if let Ask::Get { key } | Ask::GetStale { key } = &ask { key.clone() } else { Vec::new() };
-    let number = clerk.submit(ask, timeout);
-    wait(clerk, number, &read)
+    Ended::answered(clerk.submit(ask, timeout).wait(), &read)
 }
 
 /// Settles an earlier clerk's write of unknown outcome.
-pub(crate) fn settle(clerk: &mut Clerk, token: Token, ask: Ask, timeout: Duration) -> Ended {
-    let number = clerk.submit_resumed(token, ask, timeout);
-    wait(clerk, number, b"")
-}
-
-/// `read`: the key of a read.
-fn wait(clerk: &mut Clerk, number: CallNumber, read: &[u8]) -> Ended {
-    Ended::answered(clerk.wait(number), read)
+pub(crate) fn settle(clerk: &Clerk, token: Token, ask: Ask, timeout: Duration) -> Ended {
+    Ended::answered(clerk.submit_resumed(token, ask, timeout).wait(), b"")
 }
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All items of a range, and the position at which they were read.
-pub(crate) fn scan(clerk: &mut Clerk, range: Range) -> Result<(u64, Items), ClerkError> {
-    let mut scan = clerk.scan(range)?;
-    let mut items = Vec::new();
-    loop {
-        let page = scan.next_items()?;
-        if page.is_empty() {
-            return Ok((scan.position().0, items));
-        }
-        items.extend(page.into_iter().map(|item| (shorten(&item.key), as_read(&item.key, &item.value))));
-    }
+pub(crate) fn scan(clerk: &Clerk, range: Range) -> Result<(u64, Items), ClerkError> {
+    let scan = clerk.scan(range)?;
+    let position = scan.position().0;
+    let items = scan.map(|item| item.map(|item| (shorten(&item.key), as_read(&item.key, &item.value))));
+    Ok((position, items.collect::<Result<_, _>>()?))
 }
 
 /// Converts a call of a history into a request.

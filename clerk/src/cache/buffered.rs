@@ -7,14 +7,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use raft::Index;
-use wire::{KeyWrite, OwnedTransaction, Value, WriteOutcome, limits};
+use wire::{KeyWrite, OwnedTransaction, Value, WriteOutcome, Written, limits};
 
 use super::cached::{CacheOptions, Cached};
 use super::fair_lock::FairLock;
 use super::thread::{BufferEvent, Call, now_us};
-use crate::answer::Answer;
-use crate::clerk::{Clerk, Reading, local};
-use crate::error::ClerkError;
+use crate::answer::{Answer, Reading};
+use crate::error::{ClerkError, local};
+use crate::handle::Clerk;
 use crate::transaction::{Keys, Transaction, Writes};
 
 /// The longest time that a write stays in the buffer.
@@ -57,10 +57,10 @@ struct Buffer {
 
 impl Clerk {
     /// Claims the keys with this prefix for transactions that run in memory. It has its own connections, and two threads.
-    pub fn buffered(&self, prefix: impl Into<Vec<u8>>, options: CacheOptions) -> Result<Buffered, ClerkError> {
+    pub fn buffered(&self, prefix: impl AsRef<[u8]>, options: CacheOptions) -> Result<Buffered, ClerkError> {
         let (events, received) = channel();
-        let clerk = Clerk::new(self.endpoints.iter().cloned(), self.options.clone())?;
-        let cached = Cached::new(clerk, prefix.into(), options, Some(events.clone()))?;
+        let clerk = self.driver()?;
+        let cached = Cached::new(clerk, prefix.as_ref().to_vec(), options, Some(events.clone()))?;
         let mut buffered = Buffered { cached: cached.clone(), buffer: Arc::default(), events, thread: None };
         let buffer = buffered.buffer.clone();
         let spawned = std::thread::Builder::new().name("buffer".into()).spawn(move || write_in_time(&cached, &buffer, &received));
@@ -74,7 +74,12 @@ impl Buffered {
     /// cluster at once, like [`Clerk::transaction`], and may run more than once.
     ///
     /// [`ClerkError::BufferLost`]: this transaction has no effect, and earlier buffered ones are lost.
-    pub fn transaction<T, E: From<ClerkError>>(&self, mut run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
+    pub fn transaction<T>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>) -> Result<T, ClerkError> {
+        self.try_transaction(run)
+    }
+
+    /// Like `transaction`, for a closure that can fail with an error of the application.
+    pub fn try_transaction<T, E: From<ClerkError>>(&self, mut run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
         let mut buffer = self.lock()?;
         if let Some(token) = self.cached.memory.token(now_us)
             && buffer.direct_count == 0
@@ -82,6 +87,8 @@ impl Buffered {
         {
             let mut keys = InMemory { cached: &self.cached, written: &buffer.written, is_elsewhere: false };
             let (result, written) = Transaction::run(&mut keys, &mut run);
+            keys.is_elsewhere |= written.is_none(); // only the cluster can check a lock or lease
+            let written = written.unwrap_or_default();
             let is_here =
                 !keys.is_elsewhere && written.keys().all(|key| self.cached.has(key)) && self.cached.memory.token(now_us) == Some(token);
             let is_small = len(&written) <= limits::TRANSACTION_LEN_MAX && written.len() < limits::KEYS_MAX;
@@ -103,7 +110,7 @@ impl Buffered {
         buffer.direct_count += 1;
         drop(buffer);
         let _direct = Direct(&self.buffer);
-        self.cached.transaction(run)
+        self.cached.try_transaction(run)
     }
 
     /// Reads a key. The returned value is committed in the cluster.
@@ -212,7 +219,7 @@ impl Keys for InMemory<'_> {
         unreachable!("under a claim nothing is checked again")
     }
 
-    fn commit(&mut self, _: OwnedTransaction) -> Result<bool, ClerkError> {
+    fn commit(&mut self, _: OwnedTransaction) -> Result<Written, ClerkError> {
         unreachable!("the buffer is written as a whole")
     }
 }

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use raft::Index;
-use wire::{Item, KeyWrite, LockOp, Op, OwnedTransaction, Value, WriteOutcome, limits};
+use wire::{Item, KeyWrite, LockOp, Op, OwnedTransaction, Value, Written, limits};
 
 use super::content::Memory;
 use super::thread::{BufferEvent, Call, Request, Thread, now_us};
 use super::upkeep::Upkeep;
-use crate::answer::Answer;
+use crate::answer::{Answer, Reading};
 use crate::ask::Ask;
-use crate::clerk::{Clerk, Reading, local};
-use crate::error::ClerkError;
+use crate::driver::Driver;
+use crate::error::{ClerkError, local};
+use crate::handle::Clerk;
 use crate::range::Range;
 use crate::transaction::{Keys, Transaction, run_until_done};
 use crate::transport::micros;
@@ -37,10 +38,10 @@ impl Default for CacheOptions {
     }
 }
 
-/// All keys in a range, at one position.
+/// Keys that were read at one position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listing {
-    /// In byte order.
+    /// Those of a range are in byte order.
     pub items: Vec<Item>,
     /// The log index at which they were read.
     pub position: Index,
@@ -69,15 +70,15 @@ struct Handle {
 
 impl Clerk {
     /// Caches the keys with this prefix. The cache has its own connections, and a thread that uses them.
-    pub fn cached(&self, prefix: impl Into<Vec<u8>>, options: CacheOptions) -> Result<Cached, ClerkError> {
-        Cached::new(Clerk::new(self.endpoints.iter().cloned(), self.options.clone())?, prefix.into(), options, None)
+    pub fn cached(&self, prefix: impl AsRef<[u8]>, options: CacheOptions) -> Result<Cached, ClerkError> {
+        Cached::new(self.driver()?, prefix.as_ref().to_vec(), options, None)
     }
 }
 
 impl Cached {
     /// `buffer`: the thread that writes under the claim before it ends. With it, the claim is exclusive.
     pub(super) fn new(
-        mut clerk: Clerk,
+        mut clerk: Driver,
         prefix: Vec<u8>,
         options: CacheOptions,
         buffer: Option<Sender<BufferEvent>>,
@@ -152,7 +153,7 @@ impl Cached {
         self.write(KeyWrite::Put { key: key.as_ref(), value: value.as_ref() })
     }
 
-    /// Deletes a key. Returns the position of the write.
+    /// Deletes a key, if it exists. Returns the position of the write.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Index, ClerkError> {
         self.write(KeyWrite::Delete { key: key.as_ref() })
     }
@@ -173,7 +174,12 @@ impl Cached {
     }
 
     /// Like [`Clerk::transaction`], with reads from memory.
-    pub fn transaction<T, E: From<ClerkError>>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
+    pub fn transaction<T>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>) -> Result<T, ClerkError> {
+        self.try_transaction(run)
+    }
+
+    /// Like `transaction`, for a closure that can fail with an error of the application.
+    pub fn try_transaction<T, E: From<ClerkError>>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
         run_until_done(&mut self.clone(), self.timeout, run)
     }
 
@@ -216,12 +222,9 @@ impl Keys for Cached {
         }
     }
 
-    fn commit(&mut self, transaction: OwnedTransaction) -> Result<bool, ClerkError> {
+    fn commit(&mut self, transaction: OwnedTransaction) -> Result<Written, ClerkError> {
         let keys = transaction.borrow().writes().map(|write| write.key().to_vec()).collect();
-        match self.call(Call::Write(transaction, keys))? {
-            Answer::Written(written) => Ok(written.outcome == WriteOutcome::Committed),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(Call::Write(transaction, keys)).map(Answer::written)
     }
 }
 

@@ -10,7 +10,7 @@ use imbl::{GenericHashMap, OrdSet};
 use raft::Index;
 use wire::{Change, ChangeKind, Item, Value};
 
-use crate::clerk::Reading;
+use crate::answer::Reading;
 
 /// Memory of a key besides its own bytes and its value.
 const KEY_BYTES: usize = 250;

@@ -12,10 +12,10 @@ use wire::{Condition, Item, Op, OwnedTransaction, Page, WriteOutcome, limits};
 use super::upkeep::{Job, Upkeep};
 use crate::answer::Answer;
 use crate::ask::Ask;
-use crate::clerk::Clerk;
 use crate::core::CallNumber;
+use crate::driver::Driver;
 use crate::error::ClerkError;
-use crate::lock::since_boot;
+use crate::keep_alive::since_boot;
 use crate::range::Range;
 use crate::transport::micros;
 
@@ -58,7 +58,7 @@ pub(super) fn now_us() -> u64 {
 
 /// Makes all calls of a cache.
 pub(super) struct Thread {
-    pub(super) clerk: Clerk,
+    pub(super) clerk: Driver,
     pub(super) prefix: Vec<u8>,
     pub(super) upkeep: Upkeep,
     pub(super) calls: BTreeMap<CallNumber, PendingCall>,

@@ -9,10 +9,9 @@ use raft::Index;
 use wire::{ClaimState, Item, LeaseId, LeaseOp, LockOp, Op, Value, WriteOutcome};
 
 use super::content::{Claim, Content, Memory};
-use crate::answer::Answer;
+use crate::answer::{Answer, Reading};
 use crate::ask::Ask;
 use crate::backoff::Backoff;
-use crate::clerk::Reading;
 use crate::error::ClerkError;
 use crate::range::Range;
 use crate::transport::micros;

@@ -132,6 +132,16 @@ impl Servers {
         servers
     }
 
+    pub(super) fn inherit(&mut self, other: &Servers, first: ConnectionId) {
+        self.next_connection = first.0;
+        for known in other.candidates().map(|id| other.get(id)) {
+            let Some(id) = self.add(&known.address) else { continue };
+            let server = self.get_mut(id);
+            (server.node, server.failed, server.failed_connections) = (known.node, known.failed.clone(), known.failed_connections);
+        }
+        self.leader = other.leader.and_then(|id| self.find(&other.get(id).address));
+    }
+
     pub(super) fn get(&self, id: ServerId) -> &Server {
         &self.list[id.0]
     }

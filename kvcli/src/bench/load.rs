@@ -5,12 +5,11 @@ use std::time::Duration;
 use super::meter::{Meter, Report};
 use super::{BenchArgs, BenchOp};
 use clerk::ask::Ask;
-use clerk::clerk::Finished;
 use clerk::core::{Answer, CallNumber, Core};
 use clerk::error::ClerkError;
 use clerk::namespace::Namespace;
 use clerk::token::Token;
-use clerk::transport::{Transport, micros};
+use clerk::transport::{Finished, Transport, micros};
 use wire::{Condition, KeyWrite, Op, OwnedTransaction, WriteOutcome, Written};
 
 /// The prefix of all keys.

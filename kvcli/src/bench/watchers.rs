@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use clerk::clerk::{Finished, Options, local, new_core};
 use clerk::core::Core;
-use clerk::error::ClerkError;
-use clerk::transport::Transport;
+use clerk::error::{ClerkError, local};
+use clerk::transport::{Finished, Transport};
 use clerk::{Follow, Namespace, Range, Update, WatchOptions};
+use clerk::{Options, new_core};
 
 /// The end of a bench is noticed within this time.
 const TURN: Duration = Duration::from_millis(10);

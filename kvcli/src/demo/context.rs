@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Options};
+use clerk::{Driver, Options};
 use nodes::ProcessState;
 use text::words;
 use wire::{NodeStatus, RoleName};
@@ -38,12 +38,12 @@ pub(super) struct DemoContext {
     /// The path of this program.
     pub(super) kvcli: std::path::PathBuf,
     /// For status requests.
-    clerk: Clerk,
+    clerk: Driver,
 }
 
-fn status_clerk(cluster: &LocalCluster) -> anyhow::Result<Clerk> {
+fn status_clerk(cluster: &LocalCluster) -> anyhow::Result<Driver> {
     let options = Options { timeout: ANSWER_WAIT_MAX, ..Options::default() };
-    Ok(Clerk::new(cluster.nodes.iter().map(|node| &node.client_addr), options)?)
+    Ok(Driver::new(cluster.nodes.iter().map(|node| &node.client_addr), options)?)
 }
 
 impl DemoContext {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, ClerkError, Options, WriteOutcome, Written};
+use clerk::{Clerk, ClerkError, Options, Stored};
 
 use super::context::{CheckFailed, DemoContext, say};
 use super::judge::{Outcome, judge, token};
@@ -60,9 +60,9 @@ fn clerk(demo: &DemoContext) -> Result<Clerk, ClerkError> {
 }
 
 /// The result of an append, for the check.
-fn outcome_of(answer: &Result<Written, ClerkError>) -> Outcome {
+fn outcome_of(answer: &Result<Stored, ClerkError>) -> Outcome {
     match answer {
-        Ok(Written { outcome: WriteOutcome::Done, .. }) => Outcome::Done,
+        Ok(_) => Outcome::Done,
         Err(ClerkError::Unknown { .. } | ClerkError::Refused { .. } | ClerkError::Local { .. }) => Outcome::Unknown,
         _ => Outcome::NotDone,
     }
@@ -81,7 +81,7 @@ impl Writers {
         let acknowledged: Arc<[AtomicUsize; CLIENTS]> = Arc::default();
         let mut threads = Vec::new();
         for client in 0..CLIENTS {
-            let mut clerk = clerk(demo)?;
+            let clerk = clerk(demo)?;
             let (stop, acknowledged) = (Arc::clone(&stop), Arc::clone(&acknowledged));
             threads.push(std::thread::spawn(move || {
                 let mut outcomes = Vec::new();

@@ -90,7 +90,7 @@ impl Completion {
 /// Keys with this prefix, read from any node.
 fn keys(endpoints: &[String], options: &Options, namespace: &Namespace, prefix: &str, typed: &str) -> Vec<Pair> {
     let range = Range { limit: Some(KEYS_MAX as u64 + 1), keys_only: true, stale: true, ..Range::prefix(prefix) };
-    let Ok(mut clerk) = Clerk::new(endpoints.iter().cloned(), Options { timeout: KEYS_WAIT_MAX, ..options.clone() }) else {
+    let Ok(clerk) = Clerk::new(endpoints.iter().cloned(), Options { timeout: KEYS_WAIT_MAX, ..options.clone() }) else {
         return Vec::new();
     };
     let Ok(scan) = clerk.scan(namespace.range(range)) else { return Vec::new() };

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use clerk::{Clerk, Range, Update, WatchOptions};
+use clerk::{Driver, Range, Update, WatchOptions};
 
 use super::command;
 use super::event::Event;
@@ -30,7 +30,13 @@ pub(super) fn open(dir: &Path, args: &WatchArgs, settings: &Settings) -> Result<
 }
 
 /// Keeps a directory equal to the keys. The command runs when all changes that came together are there.
-pub(super) fn keep(clerk: &mut Clerk, mut mirror: Mirror, args: &WatchArgs, settings: &Settings, signals: &Signals) -> Result<(), Failure> {
+pub(super) fn keep(
+    clerk: &mut Driver,
+    mut mirror: Mirror,
+    args: &WatchArgs,
+    settings: &Settings,
+    signals: &Signals,
+) -> Result<(), Failure> {
     let dir = args.into.as_deref().unwrap_or(Path::new(""));
     let failed = |error: io::Error| {
         Failure::Local(anyhow::Error::new(error).context(format!("cannot keep {} up to date", escape(dir.as_os_str().as_bytes()))))
@@ -38,7 +44,7 @@ pub(super) fn keep(clerk: &mut Clerk, mut mirror: Mirror, args: &WatchArgs, sett
     let prefix = stored_prefix(args, settings);
     let options = WatchOptions { range: Range::prefix(&*prefix), since: None, with_state: true };
     let mut updates = Updates::start(clerk, options, prefix.len(), settings, signals);
-    let mut count = 0;
+    let (mut count, mut has_worked) = (0, true);
     loop {
         match updates.next()? {
             Update::State { items, first, last, .. } => mirror.take_state(items, first, last).map_err(failed)?,
@@ -52,8 +58,9 @@ pub(super) fn keep(clerk: &mut Clerk, mut mirror: Mirror, args: &WatchArgs, sett
         }
         let Some(position) = updates.position() else { continue }; // more of the state follows
         warn_of_skipped(&mut mirror, &prefix[settings.namespace.prefix().len()..], settings);
-        let has_worked =
-            args.exec.as_ref().map_or(Ok(true), |command| command::run(command, &Event::complete(position), settings, signals))?;
+        if let Some(command) = args.exec.as_ref().filter(|_| mirror.take_changed()) {
+            has_worked = command::run(command, &Event::complete(position), settings, signals)?;
+        }
         if args.limit.is_some_and(|limit| limit <= count) {
             return if has_worked { Ok(()) } else { Err(Failure::No("the command has failed".to_owned())) };
         }

@@ -34,6 +34,8 @@ pub(super) struct Mirror {
     unreported: BTreeSet<Vec<u8>>,
     /// The changes do not suffice any more: the directory is only correct after the next state.
     needs_state: bool,
+    /// A file was written or removed. True at the start: the last run may have ended before its command.
+    has_changed: bool,
 }
 
 /// Why a directory cannot be used.
@@ -68,7 +70,7 @@ impl Mirror {
         };
         folder.remove_temporary()?;
         let (checksums, found, skipped, unreported) = Default::default();
-        Ok(Mirror { folder, list, is_list_changed: false, checksums, found, skipped, unreported, needs_state: false })
+        Ok(Mirror { folder, list, is_list_changed: false, checksums, found, skipped, unreported, needs_state: false, has_changed: true })
     }
 
     /// Takes a page of all keys. After the last one the directory is equal to them.
@@ -116,6 +118,11 @@ impl Mirror {
         self.apply(batch)
     }
 
+    /// Whether a file has changed since the last call.
+    pub(super) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
     /// Whether the state must be read again.
     pub(super) fn needs_state(&self) -> bool {
         self.needs_state
@@ -139,7 +146,9 @@ impl Mirror {
         }
         self.write_list()?; // before the files are made
         for (path, value) in values().filter(|(path, _)| self.list.files.contains(*path)).collect::<Vec<_>>() {
-            if self.folder.read(path)?.as_ref() == Some(value) || self.folder.write(path, value)? {
+            let is_equal = self.folder.read(path)?.as_ref() == Some(value);
+            if is_equal || self.folder.write(path, value)? {
+                self.has_changed |= !is_equal;
                 self.checksums.insert(path.clone(), checksum(value));
                 self.skipped.remove(path);
             } else {
@@ -157,6 +166,7 @@ impl Mirror {
         self.checksums.remove(path);
         if self.list.files.remove(path) {
             self.is_list_changed = true;
+            self.has_changed = true;
             let folders = self.folder.remove(path)?;
             // A key with the name of such a folder can be a file now, but its value was not kept.
             self.needs_state |= folders.iter().any(|folder| self.skipped.contains_key(folder));

@@ -1,10 +1,10 @@
-//! The events that end a watch: SIGINT, SIGTERM, and a closed output pipe. Every wait of a watch ends then, so that it can say where to resume.
+//! The events that end a watch: signals, and a closed output pipe. Every wait of a watch ends then, so that it can say where to resume.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use clerk::{Clerk, ClerkError};
+use clerk::{ClerkError, Driver};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
@@ -12,6 +12,7 @@ use nix::sys::stat::{SFlag, fstat};
 
 use crate::failure::Failure;
 use crate::interrupts::Interrupts;
+use crate::supervisor::{Order, Report, Supervised, caught_signals};
 
 pub(super) struct Signals {
     interrupts: Interrupts,
@@ -22,19 +23,18 @@ pub(super) struct Signals {
 impl Signals {
     /// Call it before starting a thread: other threads must not receive these signals.
     pub(super) fn catch(prints: bool) -> Result<Signals, Failure> {
-        // SIGCHLD ends a wait for a command.
-        let interrupts = Interrupts::of(&[Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD])?;
+        let interrupts = Interrupts::of(&caught_signals())?;
         let is_pipe = || fstat(io::stdout()).is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO);
         Ok(Signals { interrupts, has_reader: prints && is_pipe() })
     }
 
     /// Lets waits of the clerk end, too.
-    pub(super) fn attach(&self, clerk: &mut Clerk) -> Result<(), ClerkError> {
+    pub(super) fn attach(&self, clerk: &mut Driver) -> Result<(), ClerkError> {
         clerk.watch_descriptor(self.interrupts.descriptor())?;
         if self.has_reader { clerk.watch_descriptor(&io::stdout()) } else { Ok(()) }
     }
 
-    pub(super) fn detach(&self, clerk: &mut Clerk) -> Result<(), ClerkError> {
+    pub(super) fn detach(&self, clerk: &mut Driver) -> Result<(), ClerkError> {
         clerk.unwatch_descriptor(self.interrupts.descriptor())?;
         if self.has_reader { clerk.unwatch_descriptor(&io::stdout()) } else { Ok(()) }
     }
@@ -42,7 +42,7 @@ impl Signals {
     /// Fails if the watch must end.
     pub(super) fn check(&self) -> Result<(), Failure> {
         while let Some(signal) = self.interrupts.signal() {
-            if signal != Signal::SIGCHLD {
+            if ends_watch(signal) {
                 return Err(Failure::Stopped(signal));
             }
         }
@@ -54,10 +54,23 @@ impl Signals {
         Ok(())
     }
 
-    /// Waits until the end of a child, or until the limit. Fails like `check`.
-    pub(super) fn wait_child(&self, limit: Option<Duration>) -> Result<(), Failure> {
-        let limit = limit.map_or(PollTimeout::NONE, |limit| PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX));
-        self.poll(&mut [PollFd::new(self.interrupts.as_fd(), PollFlags::POLLIN)], limit)
+    /// Waits for the end of a command, and passes signals on to it. Fails like `check`, after the command has ended.
+    pub(super) fn wait_for(&self, mut command: Supervised) -> Result<Report, Failure> {
+        let mut stopped = None;
+        loop {
+            if let Some(report) = command.ended()? {
+                self.check()?; // the command may have ended the watch, with `kill $PPID`
+                return stopped.map_or(Ok(report), |signal| Err(Failure::Stopped(signal)));
+            }
+            match self.interrupts.within(Duration::MAX)?.then(|| self.interrupts.last()) {
+                None | Some(Signal::SIGCHLD) => {}
+                Some(Signal::SIGINT) if stopped.is_some() => command.order(Order::Grace(Duration::ZERO)),
+                Some(signal) => {
+                    command.pass_on(&self.interrupts, ends_watch(signal));
+                    stopped = stopped.or(ends_watch(signal).then_some(signal));
+                }
+            }
+        }
     }
 
     /// Waits until standard output takes bytes. Fails like `check`.
@@ -66,15 +79,19 @@ impl Signals {
         let output = PollFd::new(stdout.as_fd(), PollFlags::POLLOUT);
         let mut both = [output, PollFd::new(self.interrupts.as_fd(), PollFlags::POLLIN)];
         while both[0].any() != Some(true) {
-            self.poll(&mut both, PollTimeout::NONE)?;
+            self.poll(&mut both)?;
         }
         Ok(())
     }
 
-    fn poll(&self, descriptors: &mut [PollFd<'_>], limit: PollTimeout) -> Result<(), Failure> {
-        match poll(descriptors, limit) {
+    fn poll(&self, descriptors: &mut [PollFd<'_>]) -> Result<(), Failure> {
+        match poll(descriptors, PollTimeout::NONE) {
             Ok(_) | Err(Errno::EINTR) => self.check(),
             Err(error) => Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals"))),
         }
     }
+}
+
+fn ends_watch(signal: Signal) -> bool {
+    !matches!(signal, Signal::SIGCHLD | Signal::SIGUSR1 | Signal::SIGUSR2)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clerk::{Clerk, ClerkError, Update, Watch, WatchOptions};
+use clerk::{ClerkError, Driver, Follow, Update, WatchOptions};
 use raft::Index;
 
 use super::signals::Signals;
@@ -12,7 +12,8 @@ use crate::output;
 use crate::settings::Settings;
 
 pub(super) struct Updates<'a> {
-    watch: Watch<'a>,
+    clerk: &'a mut Driver,
+    follow: Follow,
     /// The length of the prefix that is removed from all keys.
     prefix_len: usize,
     settings: &'a Settings,
@@ -22,20 +23,26 @@ pub(super) struct Updates<'a> {
 
 impl<'a> Updates<'a> {
     pub(super) fn start(
-        clerk: &'a mut Clerk,
+        clerk: &'a mut Driver,
         options: WatchOptions,
         prefix_len: usize,
         settings: &'a Settings,
         signals: &'a Signals,
     ) -> Updates<'a> {
-        Updates { watch: clerk.watch(options), prefix_len, settings, signals, is_lost: false }
+        Updates { clerk, follow: Follow::new(options), prefix_len, settings, signals, is_lost: false }
     }
 
     /// Waits for the next update, even if no node answers.
     pub(super) fn next(&mut self) -> Result<Update, Failure> {
         loop {
-            self.signals.check()?;
-            match self.watch.next_within(Duration::MAX) {
+            let call = self.clerk.submit(self.follow.ask(), Follow::timeout(self.settings.timeout));
+            let answer = loop {
+                self.signals.check()?;
+                if let Some(answer) = self.clerk.wait_for(call, Duration::MAX).transpose() {
+                    break answer;
+                }
+            };
+            match self.follow.take(answer) {
                 Ok(Some(mut update)) => {
                     self.is_lost = false;
                     let keys: &mut dyn Iterator<Item = &mut Vec<u8>> = match &mut update {
@@ -45,7 +52,7 @@ impl<'a> Updates<'a> {
                     keys.for_each(|key| drop(key.drain(..self.prefix_len)));
                     return Ok(update);
                 }
-                Ok(None) => {} // a signal
+                Ok(None) => self.is_lost = false,
                 Err(error @ ClerkError::NotDone { .. }) => {
                     if !std::mem::replace(&mut self.is_lost, true) {
                         let reasons: Vec<String> = error.endpoints().iter().map(|tried| escape(tried.to_string().as_bytes())).collect();
@@ -62,11 +69,11 @@ impl<'a> Updates<'a> {
 
     /// Begins again with the state.
     pub(super) fn restart(&mut self) {
-        self.watch.restart();
+        self.follow.restart();
     }
 
     /// All changes up to here were returned. `None`: not all of the state was.
     pub(super) fn position(&self) -> Option<Index> {
-        self.watch.position()
+        self.follow.position()
     }
 }

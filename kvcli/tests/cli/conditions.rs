@@ -42,7 +42,7 @@ fn the_expected_and_the_new_value_may_be_any_bytes() {
     run_at(&[&node], [OsStr::new("put"), OsStr::new("k"), bytes]).expect(0);
     run_at(&[&node], [OsStr::new("cas"), OsStr::new("k"), OsStr::new("--expect"), bytes, OsStr::new("")]).expect(0);
     assert_eq!(node.value(b"k"), Some(Vec::new()));
-    run_reading(&[&node], b"from\0a pipe\n", ["cas", "k", "--expect="]).expect(0);
+    run_reading(&[&node], b"from\0a pipe\n", ["cas", "k", "--expect=", "-"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"from\0a pipe\n".to_vec()));
 }
 
@@ -83,7 +83,7 @@ fn an_increment_prints_the_sum_and_refuses_values_that_are_not_numbers() {
     assert!(document.starts_with(b"{\"value\":-7,\"version\":4,"), "{}", String::from_utf8_lossy(&document));
     let lost = run_at(&[&node], ["incr", "k", "-9223372036854775808"]).expect(1);
     assert_eq!(lost.stderr, "kvcli: not incremented: k would not fit in 64 bits\n");
-    run_reading(&[&node], b"5\n", ["put", "k"]).expect(0);
+    run_reading(&[&node], b"5\n", ["put", "k", "-"]).expect(0);
     let lost = run_at(&[&node], ["incr", "k"]).expect(1);
     assert_eq!(lost.stderr, "kvcli: not incremented: k does not hold a 64-bit number (decimal digits, no line feed)\n");
     assert_eq!(node.value(b"k"), Some(b"5\n".to_vec()));

@@ -42,7 +42,7 @@ fn a_write_that_did_not_take_effect_is_done_once_by_the_resume_command() {
 fn the_resume_command_contains_the_value_from_the_pipe_and_the_endpoints() {
     let node = Fake::new(Manner::Mute);
     let endpoints = format!("--endpoints={}", node.address);
-    let args = [endpoints.as_str(), "--timeout", "300ms", "append", "k"];
+    let args = [endpoints.as_str(), "--timeout", "300ms", "append", "k", "-"];
     let finish = run_reading(&[], b"a\tb'\n\xff", args).expect(4).finish();
     assert!(finish.contains(&format!("--endpoints {}", node.address)), "{finish}");
     node.behave(Manner::Serves);

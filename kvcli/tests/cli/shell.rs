@@ -72,7 +72,7 @@ fn a_script_ends_with_the_first_code_above_1() {
 #[test]
 fn a_script_on_standard_input_is_not_read_as_a_value() {
     let node = Fake::new(Manner::Serves);
-    for line in ["put k", "append k -", "cas k --absent", "load", "load -"] {
+    for line in ["put k -", "append k -", "cas k --absent -", "load", "load -"] {
         let ran = script(&node, &format!("{line}\nput after v\n")).expect(2);
         assert!(ran.stderr.contains("standard input is the script") && node.asked().is_empty(), "{ran:?}");
     }

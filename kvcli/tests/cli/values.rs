@@ -73,13 +73,13 @@ fn keys_and_values_may_be_any_bytes() {
 fn all_bytes_of_standard_input_are_the_value() {
     let node = Fake::new(Manner::Serves);
     let all: Vec<u8> = (0..=255).collect();
-    for args in [&["put", "k"][..], &["put", "k", "-"]] {
+    for args in [&["put", "--", "k", "-"][..], &["put", "k", "-"]] {
         run_reading(&[&node], &all, args).expect(0);
         assert_eq!(node.value(b"k").as_ref(), Some(&all));
     }
-    run_reading(&[&node], b"", ["put", "k"]).expect(0);
+    run_reading(&[&node], b"", ["put", "k", "-"]).expect(0);
     assert_eq!(node.value(b"k"), Some(Vec::new()));
-    run_reading(&[&node], b"line\n", ["append", "k"]).expect(0);
+    run_reading(&[&node], b"line\n", ["append", "k", "-"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"line\n".to_vec()));
 }
 
@@ -102,7 +102,7 @@ fn a_file_can_be_the_value_and_an_unreadable_one_is_a_local_error() {
 fn limits_are_exact_to_the_byte() {
     let node = Fake::new(Manner::Serves);
     for (len, code) in [(VALUE_LEN_MAX - 1, 0), (VALUE_LEN_MAX, 0), (VALUE_LEN_MAX + 1, 6)] {
-        let ran = run_reading(&[&node], &vec![b'x'; len], ["put", "k"]).expect(code);
+        let ran = run_reading(&[&node], &vec![b'x'; len], ["put", "k", "-"]).expect(code);
         assert_eq!(ran.stderr.contains("1048576"), code == 6, "the limit is named: {ran:?}");
     }
     assert_eq!(node.value(b"k").map(|value| value.len()), Some(VALUE_LEN_MAX));
@@ -118,7 +118,7 @@ fn limits_are_exact_to_the_byte() {
 #[test]
 fn an_endless_value_is_refused_in_bounded_memory() {
     // 200 MB of address space: the gigabyte that is offered would not fit.
-    let script = format!("ulimit -v 200000; exec {} --endpoints 127.0.0.1:1 put k < /dev/zero", env!("CARGO_BIN_EXE_kvcli"));
+    let script = format!("ulimit -v 200000; exec {} --endpoints 127.0.0.1:1 put k - < /dev/zero", env!("CARGO_BIN_EXE_kvcli"));
     let output = Command::new("sh").args(["-c", &script]).output().unwrap();
     assert_eq!(output.status.code(), Some(6), "{output:?}");
 }

@@ -7,12 +7,13 @@ use std::sync::Mutex;
 use crate::succeeds;
 
 /// Each program that a probe needs, and its Debian package.
-const PACKAGES: [(&str, &str); 9] = [
+const PACKAGES: [(&str, &str); 10] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
     ("prometheus", "prometheus"),
+    ("script", "bsdutils"),
     ("setpriv", "util-linux"),
     ("strace", "strace"),
     ("systemd-analyze", "systemd"),
@@ -43,6 +44,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
         "systemd" => ("root, systemd, dpkg, iproute2, overlayfs and writable control groups", succeeds(SYSTEMD)),
         "systemd-analyze" => ("systemd", succeeds("systemd-analyze --version")),
+        "terminal" => ("script and pseudo-terminals", succeeds("script -qec true /dev/null < /dev/null")),
         "tun" => ("root, iproute2 and /dev/net/tun", succeeds("unshare --net ip tuntap add kv0 mode tun")),
         "userns" => ("root, iproute2 and user namespaces for ordinary users", succeeds(USERNS)),
         _ => panic!("no such facility: {facility}"),

@@ -33,7 +33,7 @@ fn wait_until_cached(cached: &Cached, key: &str) {
 #[test]
 fn a_cached_read_sees_every_write_that_finished_before_it() {
     let cluster = Cluster::start(3);
-    let (caches, mut writer) = ([(); 3].map(|()| cached(&cluster, Duration::from_secs(60))), cluster.clerk());
+    let (caches, writer) = ([(); 3].map(|()| cached(&cluster, Duration::from_secs(60))), cluster.clerk());
     for round in 0..50 {
         let text = round.to_string();
         match round % 3 {
@@ -69,11 +69,11 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
 #[test]
 fn a_client_that_is_gone_delays_writes_of_its_keys_until_its_claim_ends() {
     let cluster = Cluster::start(3);
-    let (mut gone, mut writer, ttl) = (cluster.clerk(), cluster.clerk(), Duration::from_secs(2));
+    let (gone, writer, ttl) = (cluster.clerk(), cluster.clerk(), Duration::from_secs(2));
     let claim = Op::Lock(wire::LockOp::Cache { prefix: b"app/", shared: true, ttl_ms: 2_000 }).into();
     let began = Instant::now();
     let claim = gone.submit(claim, WAIT_MAX);
-    gone.wait(claim).expect("it serves");
+    claim.wait().expect("it serves");
     writer.put("other", "v").expect("nobody caches it");
     let exists = writer.locks("app/").expect("it serves").iter().any(|claim| claim.cache);
     assert!(exists || began.elapsed() >= ttl, "writes of other keys do not wait");
@@ -87,9 +87,9 @@ fn number(value: Option<Vec<u8>>) -> u64 {
 }
 
 /// The numbers under two keys at one position.
-fn both(clerk: &mut Clerk) -> [u64; 2] {
+fn both(clerk: &Clerk) -> [u64; 2] {
     let call = clerk.submit(Ask::GetMany { keys: vec![b"app/a".to_vec(), b"app/b".to_vec()], stale: false }, WAIT_MAX);
-    let Answer::Page { page, .. } = clerk.wait(call).expect("it serves") else { panic!("a page answers it") };
+    let Answer::Page { page, .. } = call.wait().expect("it serves") else { panic!("a page answers it") };
     ["app/a", "app/b"].map(|key| number(page.items.iter().find(|item| item.key == key.as_bytes()).map(|item| item.value.clone())))
 }
 
@@ -99,7 +99,7 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
     let cluster = Cluster::start(3);
     let options = CacheOptions { ttl: Duration::from_secs(12), ..CacheOptions::default() };
     let clients = [(); 2].map(|()| cluster.clerk().buffered("app/", options).expect("threads can be started"));
-    let (mut reader, mut writer) = (cluster.clerk(), cluster.clerk());
+    let (reader, writer) = (cluster.clerk(), cluster.clerk());
     let add = |keys: &mut clerk::Transaction<'_>| -> Result<(), clerk::ClerkError> {
         for key in ["app/a", "app/b"] {
             let sum = number(keys.get(key)?) + 1;
@@ -119,17 +119,17 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
             .collect();
         running.push(scope.spawn(move || (0..plain).for_each(|_| writer.transaction(add).expect("it serves"))));
         while !running.iter().all(|client| client.is_finished()) {
-            let [a, b] = both(&mut reader);
+            let [a, b] = both(&reader);
             assert_eq!(a, b);
         }
     });
-    assert_eq!(both(&mut reader), [3 * buffered + plain; 2]);
+    assert_eq!(both(&reader), [3 * buffered + plain; 2]);
 }
 
 #[test]
 fn a_cache_that_was_dropped_delays_nobody() {
     let cluster = Cluster::start(3);
-    let (mut other, mut ended) = (cluster.clerk(), 0);
+    let (other, mut ended) = (cluster.clerk(), 0);
     for round in 0..20 {
         let cached = cached(&cluster, Duration::from_secs(60));
         cached.get("app/k").expect("it serves");
@@ -183,7 +183,7 @@ impl Helper {
 #[test]
 fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
-    let (mut writer, mut reader) = (cluster.clerk(), Helper::start(env!("CARGO_BIN_EXE_read_cached"), &cluster, "app/k", ttl));
+    let (writer, mut reader) = (cluster.clerk(), Helper::start(env!("CARGO_BIN_EXE_read_cached"), &cluster, "app/k", ttl));
     writer.put("app/k", "0").expect("it serves");
     for round in 1..=4 {
         let old = format!("memory {}", round - 1);
@@ -206,7 +206,7 @@ fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
 fn the_buffered_writes_of_a_paused_client_are_dropped_after_writes_of_others() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
     let mut client = Helper::start(env!("CARGO_BIN_EXE_write_buffered"), &cluster, "app/", ttl);
-    let mut writer = cluster.clerk();
+    let writer = cluster.clerk();
     wait_until("something is lost", WAIT_MAX, || {
         client.ask("stop");
         client.wait_until_stopped();
@@ -226,14 +226,14 @@ fn the_buffered_writes_of_a_paused_client_are_dropped_after_writes_of_others() {
             }
         }
     });
-    assert_eq!(both(&mut writer), [1000; 2]);
+    assert_eq!(both(&writer), [1000; 2]);
     client.process.kill().expect("it runs");
 }
 
 #[test]
 fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
     let cluster = Cluster::start(3);
-    let mut reader = cluster.clerk();
+    let reader = cluster.clerk();
     for _ in 0..3 {
         let mut client = Helper::start(env!("CARGO_BIN_EXE_write_buffered"), &cluster, "app/", Duration::from_secs(1));
         for _ in 0..1000 {
@@ -243,7 +243,7 @@ fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
             client.answer();
         }
         client.process.kill().and_then(|()| client.process.wait()).expect("it runs");
-        let [a, b] = both(&mut reader);
+        let [a, b] = both(&reader);
         assert_eq!(a, b);
     }
 }
@@ -292,25 +292,25 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
     let sums = thread::scope(|scope| {
         let adding = [(); 2].map(|()| scope.spawn(add_until_the_end));
         let reading = scope.spawn(|| {
-            let mut reader = client();
+            let reader = client();
             while !ends.load(Ordering::Relaxed) {
-                let [a, b] = both(&mut reader);
+                let [a, b] = both(&reader);
                 assert_eq!(a, b);
             }
         });
         let running = Running(&ends);
         for _ in 0..2 {
             let leader = cluster.leader();
-            let before = both(&mut client())[0];
+            let before = both(&client())[0];
             cluster.kill(leader);
-            wait_until("others write again", WAIT_MAX, || both(&mut client())[0] > before + 100);
+            wait_until("others write again", WAIT_MAX, || both(&client())[0] > before + 100);
             cluster.start_node(leader);
         }
         drop(running);
         reading.join().expect("nobody sees half of a transaction");
         adding.map(|adding| adding.join().expect("it ends"))
     });
-    let sum = both(&mut client())[0];
+    let sum = both(&client())[0];
     let [certain, possible] = [sums[0].0 + sums[1].0, sums[0].1 + sums[1].1];
     assert!((certain..=possible).contains(&sum), "{sum} of {certain} to {possible}");
 }
@@ -331,13 +331,13 @@ fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
 #[test]
 fn a_flush_checks_its_claim_and_so_keeps_it() {
     let cluster = Cluster::start(1);
-    let (mut other, options) = (cluster.clerk(), CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() });
+    let (other, options) = (cluster.clerk(), CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() });
     let buffered = other.buffered("app/", options).expect("threads can be started");
     wait_until("a read comes from memory", WAIT_MAX, || {
         let latest = other.put("elsewhere", "v").expect("it serves").position;
         buffered.get("app/k").expect("it serves").position < latest
     });
-    let mut tokens = || other.locks("app/").expect("it serves").iter().map(|claim| claim.token).collect::<Vec<_>>();
+    let tokens = || other.locks("app/").expect("it serves").iter().map(|claim| claim.token).collect::<Vec<_>>();
     let before = tokens();
     buffered.transaction(|keys| keys.get("app/k").map(|_| keys.put("app/k", "v"))).expect("it serves");
     buffered.flush().expect("nobody else writes");

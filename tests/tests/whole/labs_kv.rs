@@ -39,7 +39,7 @@ fn a_thousand_appends_in_sequence(max_log: MaxLog, case: &str) {
     let cluster = Cluster::start_with_log(3, max_log);
     let sampler = Sampler::start(&cluster);
     let endpoints = cluster.endpoints();
-    let mut clerk = Clerk::new(endpoints.split(','), Options { timeout: wait::WAIT_MAX, ..Options::default() }).expect("a clerk");
+    let clerk = Clerk::new(endpoints.split(','), Options { timeout: wait::WAIT_MAX, ..Options::default() }).expect("a clerk");
     assert_eq!(clerk.get("speed").expect("a read").value, None);
     let (start, mut position) = (Instant::now(), None);
     for count in 0..APPENDS {

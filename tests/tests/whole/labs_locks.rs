@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use clerk::{Clerk, Expect, Options, WriteOutcome};
+use clerk::{Clerk, ClerkError, Expect, Options};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, wait_until};
 
@@ -18,45 +18,42 @@ fn clerk(endpoints: &str) -> Clerk {
 }
 
 /// The value of a key and its version; one that was never written is empty, at version 0.
-fn read(clerk: &mut Clerk, key: &str) -> (String, u64) {
+fn read(clerk: &Clerk, key: &str) -> (String, u64) {
     let value = clerk.get(key).expect("a read").value;
     value.map_or((String::new(), 0), |value| (String::from_utf8(value.value).expect("text"), value.version))
 }
 
 /// Writes if the key still has this version; returns whether it had.
-fn put_at(clerk: &mut Clerk, key: &str, version: u64, value: &str) -> bool {
+fn put_at(clerk: &Clerk, key: &str, version: u64, value: &str) -> bool {
     let expect = if version == 0 { Expect::Absent } else { Expect::Version(version) };
-    let written = clerk.cas(key, expect, value).expect("a put is answered");
-    match written.outcome {
-        WriteOutcome::Swapped => {
+    match clerk.cas(key, expect, value) {
+        Ok(written) => {
             assert_eq!(written.version, version + 1);
             true
         }
-        other => {
-            assert_eq!(other, WriteOutcome::NotSwapped);
-            false
-        }
+        Err(ClerkError::NotSwapped { .. }) => false,
+        Err(error) => panic!("{error}"),
     }
 }
 
 /// Takes and releases the lock until it is stopped; returns the number of times.
 fn enter_and_leave(client: usize, endpoints: &str, stop: &AtomicBool, done: &AtomicU64) -> u64 {
-    let (mut clerk, me) = (clerk(endpoints), format!("client {client}"));
+    let (clerk, me) = (clerk(endpoints), format!("client {client}"));
     let mut entries = 0;
     while !stop.load(Ordering::Relaxed) {
         let mut taken = 0;
         wait_until("the lock is mine", WAIT_MAX, || {
-            let (holder, version) = read(&mut clerk, LOCK);
+            let (holder, version) = read(&clerk, LOCK);
             taken = version + 1;
-            holder.is_empty() && put_at(&mut clerk, LOCK, version, &me)
+            holder.is_empty() && put_at(&clerk, LOCK, version, &me)
         });
-        let (inside, version) = read(&mut clerk, GUARD);
+        let (inside, version) = read(&clerk, GUARD);
         assert_eq!(inside, "", "{me} enters");
-        assert!(put_at(&mut clerk, GUARD, version, &me), "{me} is not alone");
+        assert!(put_at(&clerk, GUARD, version, &me), "{me} is not alone");
         let_pass(HOLD);
-        assert_eq!(read(&mut clerk, GUARD), (me.clone(), version + 1), "{me} leaves");
-        assert!(put_at(&mut clerk, GUARD, version + 1, ""), "{me} was not alone");
-        assert!(put_at(&mut clerk, LOCK, taken, ""), "the lock is {me}'s to give back");
+        assert_eq!(read(&clerk, GUARD), (me.clone(), version + 1), "{me} leaves");
+        assert!(put_at(&clerk, GUARD, version + 1, ""), "{me} was not alone");
+        assert!(put_at(&clerk, LOCK, taken, ""), "the lock is {me}'s to give back");
         entries += 1;
         done.fetch_add(1, Ordering::Relaxed);
     }
@@ -81,7 +78,7 @@ fn lock_and_unlock(clients: usize) {
     });
     assert!(entries > clients as u64, "{entries} entries of {clients} clients are none to speak of");
     for key in [LOCK, GUARD] {
-        assert_eq!(read(&mut clerk(&endpoints), key), (String::new(), 2 * entries), "{key}: written twice by everyone who entered");
+        assert_eq!(read(&clerk(&endpoints), key), (String::new(), 2 * entries), "{key}: written twice by everyone who entered");
     }
 }
 

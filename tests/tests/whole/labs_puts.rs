@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Expect, Options, WriteOutcome};
+use clerk::{Clerk, ClerkError, Expect, Options};
 use tests::versions::{self, Call, Saw};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, Sampler, host, wait_until};
@@ -25,7 +25,7 @@ fn clerk(endpoints: &str) -> Clerk {
 
 /// A client that alternates between a read and a put on the version that it has read.
 fn put_and_get(round: usize, client: usize, endpoints: &str, stop: &AtomicBool, [done, refused]: [&AtomicUsize; 2]) -> Vec<Call> {
-    let (mut clerk, mut calls) = (clerk(endpoints), Vec::<Call>::new());
+    let (clerk, mut calls) = (clerk(endpoints), Vec::<Call>::new());
     let mut mine = None;
     while !stop.load(Ordering::Relaxed) {
         let began = Instant::now();
@@ -39,18 +39,18 @@ fn put_and_get(round: usize, client: usize, endpoints: &str, stop: &AtomicBool, 
         let value = format!("{round} {client} {}", calls.len());
         let expect = if seen == 0 { Expect::Absent } else { Expect::Version(seen) };
         let began = Instant::now();
-        let written = clerk.cas(KEY, expect, value.as_str()).expect("a put is answered");
+        let written = clerk.cas(KEY, expect, value.as_str());
         let ended = Instant::now();
-        let saw = match written.outcome {
-            WriteOutcome::Swapped => {
+        let saw = match written {
+            Ok(written) => {
                 assert_eq!(written.version, seen + 1, "a put makes the next version");
                 mine = Some((written.version, value.clone()));
                 done.fetch_add(1, Ordering::Relaxed);
                 Saw::Put { version: written.version, value }
             }
-            WriteOutcome::NotSwapped => {
+            Err(ClerkError::NotSwapped { version }) => {
                 refused.fetch_add(1, Ordering::Relaxed);
-                Saw::Refused { expected: seen, found: written.version }
+                Saw::Refused { expected: seen, found: version }
             }
             other => panic!("{other:?} is no answer to a conditional put"),
         };
@@ -63,13 +63,13 @@ fn a_thousand_conditional_puts_in_sequence(max_log: MaxLog, case: &str) {
     const PUTS: u64 = 1000;
     let cluster = Cluster::start_with_log(3, max_log);
     let sampler = Sampler::start(&cluster);
-    let mut clerk = clerk(&cluster.endpoints());
+    let clerk = clerk(&cluster.endpoints());
     let start = Instant::now();
     let mut position = None;
     for version in 0..PUTS {
         let expect = if version == 0 { Expect::Absent } else { Expect::Version(version) };
         let written = clerk.cas("speed", expect, version.to_string()).expect("a put");
-        assert_eq!((written.outcome, written.version), (WriteOutcome::Swapped, version + 1));
+        assert_eq!(written.version, version + 1);
         assert!(position < Some(written.position), "each put has its own place in the log");
         position = Some(written.position);
     }

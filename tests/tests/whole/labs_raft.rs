@@ -24,7 +24,7 @@ fn r_b2_each_command_crosses_the_network_once_per_peer() {
     cluster.start_all_calm(CALM_TICKS);
     let servers = cluster.nodes.len() as u64;
     let endpoints = cluster.endpoints();
-    let mut clerk = Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("a clerk");
+    let clerk = Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("a clerk");
     clerk.put("first", "99").expect("a put");
     cluster.wait_equal();
     let mut random = fastrand::Rng::with_seed(host::seed());

@@ -24,7 +24,7 @@ fn key(client: usize, count: usize) -> String {
 }
 
 /// The values of the client's keys, in the order of the keys. A scan is repeated if its node is killed between two pages.
-fn scan(clerk: &mut Clerk, client: usize) -> Vec<Vec<u8>> {
+fn scan(clerk: &Clerk, client: usize) -> Vec<Vec<u8>> {
     let start = Instant::now();
     loop {
         let scanned = clerk.scan(Range::prefix(format!("{client} "))).and_then(|scan| scan.collect::<Result<Vec<_>, _>>());
@@ -49,26 +49,26 @@ fn put_and_scan(
     stop: &AtomicBool,
     done: &AtomicUsize,
 ) -> (usize, Instant) {
-    let (mut clerk, mut count) = (clerk(endpoints), 0);
+    let (clerk, mut count) = (clerk(endpoints), 0);
     while !stop.load(Ordering::Relaxed) {
         if random.bool() {
             let written = clerk.put(key(client, count), token(client, count)).expect("a put finishes");
-            assert_eq!((written.outcome, written.version), (WriteOutcome::Done, new_version), "the key is new, and put once");
+            assert_eq!(written.version, new_version, "the key is new, and put once");
             count += 1;
             done.fetch_add(1, Ordering::Relaxed);
         } else {
-            assert!(scan(&mut clerk, client) == tokens(client, count), "client {client} scans something else than its {count} puts");
+            assert!(scan(&clerk, client) == tokens(client, count), "client {client} scans something else than its {count} puts");
         }
     }
     (count, Instant::now())
 }
 
 fn delete_all(endpoints: &str, puts: &[usize]) {
-    let mut clerk = clerk(endpoints);
+    let clerk = clerk(endpoints);
     let keys = puts.iter().enumerate().flat_map(|(client, count)| (0..*count).map(move |count| key(client, count)));
     let calls: Vec<_> = keys.map(|key| clerk.submit(Op::Delete { key: key.as_bytes() }.into(), WAIT_MAX)).collect();
     for call in calls {
-        let answer = clerk.wait(call).expect("a delete is done");
+        let answer = call.wait().expect("a delete is done");
         assert!(matches!(answer, Answer::Written(written) if written.outcome == WriteOutcome::Deleted), "{answer:?}");
     }
 }
@@ -103,7 +103,7 @@ fn t_c1_a_reconnected_node_gets_new_keys_and_loses_deleted_ones() {
     const ENTRIES: u64 = 10;
     let mut cluster = prepare_snapshot_at(3, ENTRIES);
     cluster.start_all_calm(300); // a peer is disconnected after 3 s of silence, not after a sync of a third of a second
-    let mut writer = clerk(&cluster.endpoints());
+    let writer = clerk(&cluster.endpoints());
     writer.put("k1", "v1").expect("a put");
     writer.put("k2", "v2").expect("a put");
     cluster.wait_equal();
@@ -173,9 +173,9 @@ fn t_c3_snapshot_recover_twenty_clients() {
             told.into_iter().map(|(count, _)| count).collect()
         });
         assert!(puts.iter().sum::<usize>() > CLIENTS, "this round exercised nothing: {puts:?}");
-        let mut independent = clerk(&cluster.endpoints());
+        let independent = clerk(&cluster.endpoints());
         for (client, count) in puts.iter().enumerate() {
-            assert!(scan(&mut independent, client) == tokens(client, *count), "not the {count} puts of client {client}, once each");
+            assert!(scan(&independent, client) == tokens(client, *count), "not the {count} puts of client {client}, once each");
         }
         delete_all(&cluster.endpoints(), &puts);
         assert_eq!(independent.scan(Range::default()).expect("a scan").count(), 0, "all keys are deleted");

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Expect, Options, WriteOutcome};
+use clerk::{Clerk, Expect, Options};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, Sampler, host, wait_until};
 
@@ -28,15 +28,15 @@ impl Putter {
 
     fn put(&mut self, versions: &mut Versions, key: &str, value: &str) {
         let version = versions.entry(key.to_owned()).or_default();
-        let (written, outcome) = if self.conditional {
+        let written = if self.conditional {
             let expect = if *version == 0 { Expect::Absent } else { Expect::Version(*version) };
-            (self.clerk.cas(key, expect, value), WriteOutcome::Swapped)
+            self.clerk.cas(key, expect, value)
         } else {
-            (self.clerk.put(key, value), WriteOutcome::Done)
+            self.clerk.put(key, value)
         };
         let written = written.unwrap_or_else(|error| panic!("put {key}: {error}"));
         *version += 1;
-        assert_eq!((written.outcome, written.version), (outcome, *version), "put {key}={value}");
+        assert_eq!(written.version, *version, "put {key}={value}");
     }
 
     fn check(&mut self, versions: &Versions, key: &str, value: &str) {

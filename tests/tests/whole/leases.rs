@@ -24,11 +24,11 @@ fn a_kept_lease_outlives_its_leaders_and_ends_when_nobody_keeps_it() {
     let ttl = Duration::from_secs(8);
     let lease = cluster.clerk().grant_lease(ttl).expect("it serves");
     cluster.clerk().put_leased("owned", "v", lease).expect("it serves");
-    let (is_over, mut keeper) = (AtomicBool::new(false), cluster.clerk());
+    let (is_over, keeper) = (AtomicBool::new(false), cluster.clerk());
     thread::scope(|scope| {
         let keeper = scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
-                assert!(keeper.keep_lease(lease).expect("a majority is up"), "it has ended early");
+                keeper.keep_lease(lease).expect("it does not end early");
                 // sleeps because renewals at intervals are what is tested
                 thread::sleep(ttl / 20);
             }

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use clerk::Clerk;
+use clerk::{Clerk, ClerkError, LeaseId};
 use nix::sys::signal::Signal;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, process, wait_until};
@@ -65,12 +65,12 @@ fn clients_that_wait_for_each_other_are_told_who_holds_what() {
 #[test]
 fn a_claim_that_has_ended_cannot_release_the_lock_of_the_next_client() {
     let cluster = Cluster::start(1);
-    let (mut clerk, mut other) = (cluster.clerk(), cluster.clerk());
-    let mut lock = || clerk.lock("l", false, Duration::from_secs(60), WAIT_MAX).expect("it serves").expect("it is free");
+    let (clerk, other) = (cluster.clerk(), cluster.clerk());
+    let lock = || clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("it is free");
     let first = lock();
-    assert!(other.unlock(first.clone()).expect("it serves"));
+    other.revoke_lease(LeaseId::granted_at(first.token())).expect("it serves");
     let second = lock();
-    assert!(!other.unlock(first).expect("it serves"), "it had ended");
+    assert!(matches!(first.release(), Err(ClerkError::LockLost)), "it had ended");
     let holders = other.locks("").expect("it serves");
     assert_eq!(holders.iter().map(|claim| claim.token).collect::<Vec<_>>(), [second.token()]);
 }
@@ -86,7 +86,7 @@ fn a_paused_holder_loses_the_lock_and_can_write_nothing_under_it() {
     assert!(token.parse::<u64>().expect("a number") < later.parse().expect("a number"));
     write("2").expect_code(1).expect_says(&["check-lock l", "does not hold"]);
     process::signal(&paused, Signal::SIGCONT);
-    assert_eq!(code(paused), Some(137), "its command is killed at once");
+    assert_eq!(code(paused), Some(143), "its command was stopped meanwhile");
     process::signal(&next, Signal::SIGTERM);
     code(next);
 }
@@ -112,26 +112,24 @@ fn a_command_that_was_stopped_is_no_success_even_if_it_exits_with_0() {
 #[test]
 fn a_command_that_has_lost_its_lock_is_no_success() {
     let cluster = Cluster::start(1);
-    let (holder, command) =
-        start(&cluster, &["l", "--ttl=4s", "--", "sh", "-c", "trap 'exit 0' USR1; echo $$; while :; do sleep 0.05; done"]);
-    process::signal(&holder, Signal::SIGSTOP);
-    cluster.kvcli(["lock", "l", "--", "sh", "-c", &format!("kill -USR1 {command}")]).expect_code(0);
-    let state = || std::fs::read_to_string(format!("/proc/{command}/stat")).expect("its parent is paused");
-    wait_until("the command has ended", WAIT_MAX, || state().contains(") Z "));
-    process::signal(&holder, Signal::SIGCONT);
+    let (holder, token) =
+        start(&cluster, &["l", "--ttl=1h", "--", "sh", "-c", "trap 'exit 0' USR1; echo $KV_LOCK_TOKEN; while :; do sleep 0.05; done"]);
+    cluster.kvcli(["lease", "revoke", &token]).expect_code(0);
+    process::signal(&holder, Signal::SIGUSR1);
     assert_eq!(code(holder), Some(1));
 }
 
 #[test]
 fn a_wait_that_ends_without_an_answer_does_not_blame_the_holder() {
     let mut cluster = Cluster::start(1);
-    let mut clerk = cluster.clerk();
-    clerk.lock("l", false, Duration::from_secs(60), WAIT_MAX).expect("it serves").expect("it is free");
+    let clerk = cluster.clerk();
+    let _held = clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("it is free");
     let waiter = cluster.kvcli_command(&cluster.endpoints(), ["lock", "l", "--timeout=5s", "--ttl=3s", "--wait=8s", "--", "true"]);
     let waiter = process::spawn(waiter).expect("it starts");
     wait_until("it waits", WAIT_MAX, || clerk.locks("l").expect("it serves").len() >= 2);
     cluster.kill(0);
     assert_eq!(code(waiter), Some(3));
+    cluster.start_node(0); // for the release
 }
 
 #[test]
@@ -139,17 +137,16 @@ fn clients_get_a_lock_in_order_though_its_leaders_are_killed() {
     const ROUNDS: usize = 20;
     let mut cluster = Cluster::start(3);
     let clerks: Vec<Clerk> = (0..4).map(|_| cluster.clerk()).collect();
-    let mut reader = cluster.clerk();
+    let reader = cluster.clerk();
     std::thread::scope(|scope| {
-        for mut clerk in clerks {
+        for clerk in clerks {
             scope.spawn(move || {
                 for _ in 0..ROUNDS {
-                    let lock =
-                        clerk.lock("l", false, Duration::from_secs(60), WAIT_MAX).expect("a majority is up").expect("others give it back");
+                    let lock = clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("others give it back");
                     // Not atomic without the lock.
                     let value = clerk.get("k").expect("a majority is up").value.map_or(Vec::new(), |value| value.value);
                     clerk.put("k", [value, vec![b'.']].concat()).expect("a majority is up");
-                    assert!(clerk.unlock(lock).expect("a majority is up"), "it was held");
+                    lock.release().expect("it was held");
                 }
             });
         }

@@ -33,6 +33,7 @@ mod limits; // writes above a limit are refused, and accepted again when there i
 mod load_resumed; // a load is resumed while its earlier writes may still arrive
 mod locks;
 mod log_lines; // a healthy node logs almost nothing, and has one thread
+mod long_running; // clients outlive members, addresses and credentials
 mod many_clients; // many sessions, many connections
 mod many_keys; // load, dump, scan and cas while nodes are killed
 mod members; // members are added, removed and replaced
@@ -46,9 +47,11 @@ mod reconnected; // a restarted follower does not wait for the next heartbeat
 mod recorded; // data of earlier versions is read
 mod recover; // a surviving directory becomes a new cluster
 mod resumed; // a write of unknown outcome is settled, and takes effect at most once
+mod rust_client; // the library and its examples
 mod simulated_disks; // `kvnode dump` reads the disks of simulated nodes
 mod snapshot_disk_full; // a disk with space for the log but not for a snapshot
 mod snapshots; // a short log, fast restarts, followers that catch up
+mod supervisor; // the processes of `lock` and `watch --exec`
 mod tls; // certificates
 mod transactions; // several keys at once
 mod upgrade; // clusters of two versions

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::thread;
 
-use clerk::{Clerk, ClerkError, Expect, Op, Options, Range, WriteOutcome};
+use clerk::{Clerk, ClerkError, Expect, Op, Options, Range};
 use tests::dumps::Dumps;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, Ran, host, process, wait_until};
@@ -17,10 +17,10 @@ fn clerk(cluster: &Cluster) -> Clerk {
 
 /// Writes all items, with as many pending calls as a session may have.
 fn put_all(cluster: &Cluster, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
-    let mut clerk = clerk(cluster);
+    let clerk = clerk(cluster);
     let calls: Vec<_> = pairs.into_iter().map(|(key, value)| clerk.submit(Op::Put { key: &key, value: &value }.into(), WAIT_MAX)).collect();
     for call in calls {
-        clerk.wait(call).expect("a put is done");
+        call.wait().expect("a put is done");
     }
 }
 
@@ -93,7 +93,7 @@ fn ten_thousand_random_binary_pairs_survive_scan_dump_and_load() {
     let (from, to) = (Cluster::start(3), Cluster::start(1));
     put_all(&from, pairs.clone());
 
-    let mut clerk = clerk(&from);
+    let clerk = clerk(&from);
     let scanned: Result<Vec<_>, ClerkError> = clerk.scan(Range::default()).expect("a scan").collect();
     let scanned: Vec<_> = scanned.expect("all pages").into_iter().map(|item| (item.key, item.value)).collect();
     assert!(scanned == pairs.into_iter().collect::<Vec<_>>(), "a scan returns what was put, in byte order");
@@ -247,7 +247,7 @@ fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
     let mut cluster = Cluster::start_calm(3); // who leads when the scan begins leads when it dies
     put_all(&cluster, (0..10_000u32).map(|number| (number.to_be_bytes().to_vec(), vec![b'v'; 200])));
     let leader = cluster.leader();
-    let mut clerk = clerk(&cluster);
+    let clerk = clerk(&cluster);
     clerk.put("z", "last").expect("a put");
     let mut scan = clerk.scan(Range::default()).expect("a first page");
     assert!(scan.next().is_some_and(|item| item.is_ok()));
@@ -257,8 +257,7 @@ fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
     drop(scan);
     let again = clerk.scan(Range { keys_only: true, ..Range::default() }).expect("a new leader");
     assert_eq!(again.filter(|item| item.is_ok()).count(), 10_001, "the same clerk begins again");
-    let swapped = clerk.cas("z", Expect::Value(b"last"), "over").expect("a cas");
-    assert_eq!(swapped.outcome, WriteOutcome::Swapped);
+    clerk.cas("z", Expect::Value(b"last"), "over").expect("a cas");
 }
 
 #[test]
@@ -268,16 +267,16 @@ fn the_keys_of_a_prefix_are_deleted_at_one_position() {
     let pairs = (0..COUNT).map(|number| (format!("old/{number}").into_bytes(), Vec::new()));
     put_all(&cluster, pairs.chain([(b"older".to_vec(), b"stays".to_vec())]));
     cluster.wait_equal(); // or a stale read may miss the last puts
-    let count = |clerk: &mut Clerk, stale| {
+    let count = |clerk: &Clerk, stale| {
         let range = Range { keys_only: true, stale, ..Range::prefix("old/") };
         clerk.scan(range).expect("it serves").collect::<Result<Vec<_>, _>>().expect("it serves").len()
     };
     thread::scope(|scope| {
         let readers = [false, true].map(|stale| {
-            let mut clerk = clerk(&cluster);
+            let clerk = clerk(&cluster);
             scope.spawn(move || {
                 loop {
-                    match count(&mut clerk, stale) {
+                    match count(&clerk, stale) {
                         COUNT => {}
                         0 => break,
                         part => panic!("{part} keys are left"),

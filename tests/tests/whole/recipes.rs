@@ -63,3 +63,8 @@ fn configuration_files_that_follow_the_cluster() {
         run("Configuration files that follow the cluster", "until grep -q 'port 8080' output; do sleep 0.01; done; cat config/hosts");
     assert!(text.ends_with("db1,db2"), "{text}");
 }
+
+#[test]
+fn a_lock_for_a_program() {
+    assert!(run("A lock for a program", "kvcli lock job --wait 0s -- true").starts_with("working with token "));
+}

@@ -22,7 +22,7 @@ fn amount(value: Option<Vec<u8>>) -> i64 {
 
 /// Moves money between accounts; returns how often there was not enough.
 fn teller(endpoints: &str, number: usize) -> usize {
-    let mut clerk = clerk(endpoints);
+    let clerk = clerk(endpoints);
     let transfer = |step: usize| {
         let (from, to) = ((number + step) % ACCOUNTS, (number + 2 * step + 1) % ACCOUNTS);
         if from == to {
@@ -48,7 +48,7 @@ fn teller(endpoints: &str, number: usize) -> usize {
 fn the_sum_of_all_accounts_never_changes() {
     let mut cluster = Cluster::start(3);
     let endpoints = cluster.endpoints();
-    let mut clerk = clerk(&endpoints);
+    let clerk = clerk(&endpoints);
     for account in 0..ACCOUNTS {
         clerk.put(format!("account/{account}"), "100").expect("it serves");
     }
@@ -91,7 +91,7 @@ fn a_transaction_of_the_command_line_is_done_or_says_which_check_failed() {
 #[test]
 fn a_transaction_may_read_more_than_fits_into_one_reply() {
     let cluster = Cluster::start(1);
-    let (mut clerk, names) = (cluster.clerk(), ["a", "b", "c"]);
+    let (clerk, names) = (cluster.clerk(), ["a", "b", "c"]);
     for name in names {
         clerk.put(name, vec![0; 800_000]).expect("it serves");
     }

@@ -13,7 +13,7 @@ fn values_of_any_bytes_survive_from_stdin() {
     let cluster = Cluster::start(1);
     let every_byte: Vec<u8> = (0..=255).chain([b'\n', 0, 0, b'\n']).collect();
     for value in [&every_byte[..], b"\n", b"-", b"a\r\n", &[0xff; 70_000]] {
-        cluster.kvcli_reading(value, ["put", "k"]).expect_code(0);
+        cluster.kvcli_reading(value, ["put", "k", "-"]).expect_code(0);
         assert_eq!(cluster.kvcli(["-o", "raw", "get", "k"]).expect_code(0).stdout, value);
     }
 }
@@ -77,7 +77,7 @@ fn a_value_has_at_most_1_mib_after_a_put_or_an_append() {
     let cluster = Cluster::start(1);
     for (len, code) in [(VALUE_LEN_MAX - 1, 0), (VALUE_LEN_MAX, 0), (VALUE_LEN_MAX + 1, 6)] {
         let value = vec![b'v'; len];
-        cluster.kvcli_reading(&value, ["put", "k"]).expect_code(code);
+        cluster.kvcli_reading(&value, ["put", "k", "-"]).expect_code(code);
         let stored = cluster.kvcli(["get", "k"]).expect_code(0).stdout;
         assert_eq!(stored.len(), len.min(VALUE_LEN_MAX));
     }
@@ -92,7 +92,7 @@ fn a_gigabyte_on_stdin_exits_6_in_bounded_memory() {
     let cluster = Cluster::start(1);
     let mut command = tests::programs::command("sh");
     // With 256 MiB of address space, reading the whole input into memory would fail in another way.
-    let script = r#"ulimit -v 262144; head -c 1G /dev/zero | "$0" --endpoints "$1" put k"#;
+    let script = r#"ulimit -v 262144; head -c 1G /dev/zero | "$0" --endpoints "$1" put k -"#;
     command.args(["-c", script]).arg(tests::programs::kvcli()).arg(cluster.endpoints());
     Ran::run(command, b"").expect_code(6).expect_says(&["value"]);
     cluster.kvcli(["get", "k"]).expect_code(1);
@@ -101,7 +101,7 @@ fn a_gigabyte_on_stdin_exits_6_in_bounded_memory() {
 #[test]
 fn a_closed_stdout_ends_kvcli_with_141_silently() {
     let cluster = Cluster::start(1);
-    cluster.kvcli_reading(&vec![b'v'; 200_000], ["put", "k"]).expect_code(0);
+    cluster.kvcli_reading(&vec![b'v'; 200_000], ["put", "k", "-"]).expect_code(0);
     for command in [&["get", "k"][..], &["status"]] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);

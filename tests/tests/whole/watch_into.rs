@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use clerk::Range;
+use clerk::{Op, Range};
 use nix::sys::signal::Signal;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, place, process, wait_for};
@@ -44,15 +44,15 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
-            let mut clerk = cluster.clerk();
+            let clerk = cluster.clerk();
             let mut random = fastrand::Rng::with_seed(1);
             while !is_over.load(Ordering::Relaxed) {
                 // `1` is also a folder when `1/0` exists, and must be a file again afterwards.
                 let key = ["p/0", "p/1", "p/1/0", "p/1/1/2", "p/2/3", "p/4"][random.usize(..6)];
                 let done = match random.u8(..4) {
-                    0 => clerk.append(key, "+"),
-                    1 => clerk.put(key, random.u64(..).to_string()),
-                    _ => clerk.delete(key),
+                    0 => clerk.append(key, "+").map(drop),
+                    1 => clerk.put(key, random.u64(..).to_string()).map(drop),
+                    _ => clerk.submit(Op::Delete { key: key.as_bytes() }.into(), WAIT_MAX).wait().map(drop),
                 };
                 done.expect("it serves");
             }

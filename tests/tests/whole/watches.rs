@@ -23,11 +23,11 @@ fn watched(since: Option<u64>, with_state: bool) -> WatchOptions {
 
 /// Writes watched and other keys.
 fn write(endpoints: &str, writes: usize) {
-    let mut clerk = clerk(endpoints);
+    let clerk = clerk(endpoints);
     for write in 0..writes {
         let key = format!("watched/{}", write % KEYS);
         match write % 7 {
-            0 => drop(clerk.delete(key).expect("a delete")),
+            0 => assert!(matches!(clerk.delete(key), Ok(_) | Err(ClerkError::KeyNotFound))),
             1 | 2 => drop(clerk.put(key, write.to_string()).expect("a put")),
             3 => drop(clerk.put("other", "").expect("a put")),
             4 => clerk
@@ -92,7 +92,7 @@ impl View {
     }
 
     fn check(&self, endpoints: &str) {
-        let mut clerk = clerk(endpoints);
+        let clerk = clerk(endpoints);
         let found = clerk.scan(Range::prefix("watched/")).expect("a scan").map(|item| item.expect("an item"));
         let found: BTreeMap<_, _> = found.map(|item| (item.key, (item.version, item.value))).collect();
         assert_eq!(self.keys, found);
@@ -109,14 +109,14 @@ fn every_change_is_seen_once_though_the_nodes_that_tell_it_are_killed() {
     let (from_follower, from_other) = (cluster.endpoints_of([follower, other, leader]), cluster.endpoints_of([other, leader, follower]));
     let writer = thread::spawn(move || write(&endpoints, WRITES));
     let late = thread::spawn(move || {
-        let (mut clerk, mut view) = (clerk(&from_other), View::default());
+        let (clerk, mut view) = (clerk(&from_other), View::default());
         let mut watch = clerk.watch(watched(None, true));
         while !view.is_at_end() {
             view.take(watch.next().expect("it never ends").expect("an update"));
         }
         view
     });
-    let (mut clerk, mut view) = (clerk(&from_follower), View::default());
+    let (clerk, mut view) = (clerk(&from_follower), View::default());
     let mut watch = clerk.watch(watched(Some(0), false));
     let mut is_killed = false;
     while !view.is_at_end() {
@@ -145,7 +145,7 @@ fn a_position_that_no_node_can_continue_from_is_an_error_or_begins_with_the_stat
     cluster.start_all();
     cluster.wait_healthy();
 
-    let mut clerk = clerk(&cluster.endpoints());
+    let clerk = clerk(&cluster.endpoints());
     match clerk.watch(watched(Some(9), false)).next() {
         Some(Err(ClerkError::PositionGone { oldest })) => assert!(Index(20) < oldest, "{oldest}"),
         other => panic!("{other:?}"),
@@ -170,9 +170,9 @@ fn a_position_that_no_node_can_continue_from_is_an_error_or_begins_with_the_stat
 #[test]
 fn a_watch_from_now_on_begins_with_its_position() {
     let cluster = Cluster::start(1);
-    let mut writer = clerk(&cluster.endpoints());
+    let writer = clerk(&cluster.endpoints());
     let before = writer.put("watched/1", "before").expect("a put").position;
-    let mut clerk = clerk(&cluster.endpoints());
+    let clerk = clerk(&cluster.endpoints());
     let mut watch = clerk.watch(watched(None, false));
     assert_eq!(watch.next().expect("it never ends").expect("an update"), Update::Changes { position: before, changes: Vec::new() });
     writer.put("other", "").expect("a put");

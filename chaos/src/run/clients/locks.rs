@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Clerk, ClerkError, Lock, WriteOutcome};
+use clerk::{Answer, ClerkError, Driver, KeepAlive, WriteOutcome};
 use wire::{Condition, KeyWrite, Op, OwnedTransaction};
 
 use super::Client;
@@ -23,7 +23,7 @@ struct Claim {
     shared: bool,
     /// Whether it was recorded that it holds the lock.
     is_held: bool,
-    lock: Lock,
+    lock: KeepAlive,
 }
 
 impl Client {
@@ -34,21 +34,26 @@ impl Client {
     /// Takes one lock after the other. A client that dies is followed by another, with a new clerk.
     pub(super) fn take_locks(&mut self) -> Result<(), String> {
         while !self.is_over() {
-            let mut clerk = self.clerk()?;
+            let mut clerk = self.driver()?;
             while !self.is_over() && self.take_lock(&mut clerk)?.is_some() {}
         }
         Ok(())
     }
 
+    /// A guard would renew its lock while the client pauses.
+    fn driver(&mut self) -> Result<Driver, String> {
+        self.clerk()?.driver().map_err(|error| error.to_string())
+    }
+
     /// Waits for a lock, works under it, and releases it. `None`: the client has died, or could not claim the lock.
-    fn take_lock(&mut self, clerk: &mut Clerk) -> Result<Option<()>, String> {
+    fn take_lock(&mut self, clerk: &mut Driver) -> Result<Option<()>, String> {
         let (name, shared) = (format!("{PREFIX}{}", self.rng.usize(..LOCKS)), self.rng.u32(..3) == 0);
         let ttl_ms = self.rng.u64(500..1_500);
         let call_ns = now_ns(self.options.start);
-        let lock = match clerk.claim_lock(name.as_str(), shared, Duration::from_millis(ttl_ms)) {
-            Ok(lock) => lock,
-            Err(error) => return self.tolerate(&error).map(|()| None),
-        };
+        let mut lock = KeepAlive::lock(&name, shared, Duration::from_millis(ttl_ms));
+        if let Err(error) = clerk.keep_alive(&mut lock, WAIT) {
+            return self.tolerate(&error).map(|()| None);
+        }
         let mut claim = Claim { name, shared, is_held: false, lock };
         self.tell_claim(call_ns, &mut claim)?;
         if self.wait_for_lock(clerk, &mut claim)? {
@@ -56,7 +61,7 @@ impl Client {
             let end = Instant::now() + Duration::from_millis(self.rng.u64(..ttl_ms));
             while Instant::now() < end && !self.is_over() {
                 let wait = Duration::from_millis(self.rng.u64(10..ttl_ms / 4));
-                self.follow(clerk, &mut claim, |clerk, lock| clerk.keep_lock(lock, wait))?;
+                self.follow(clerk, &mut claim, wait)?;
                 self.write_under(clerk, &claim)?;
             }
             match self.rng.u32(..6) {
@@ -77,32 +82,30 @@ impl Client {
     }
 
     /// Returns whether the client holds the lock now. Some do not wait for long.
-    fn wait_for_lock(&mut self, clerk: &mut Clerk, claim: &mut Claim) -> Result<bool, String> {
+    fn wait_for_lock(&mut self, clerk: &mut Driver, claim: &mut Claim) -> Result<bool, String> {
         let wait_max = if self.rng.u32(..8) == 0 { Duration::from_millis(self.rng.u64(..1_000)) } else { Duration::MAX };
         let (began, mut over) = (Instant::now(), None);
         while !claim.lock.is_held() {
+            if claim.lock.has_ended() {
+                return Ok(false);
+            }
             if self.is_over() {
                 if LAST_WAIT_MAX < over.get_or_insert_with(Instant::now).elapsed() {
                     self.tell_step(None, None, claim, LockStep::GiveUp)?;
                     return Ok(false);
                 }
-            } else if wait_max < began.elapsed() || claim.lock.left().is_zero() && self.rng.bool() {
+            } else if wait_max < began.elapsed() || claim.lock.remaining().is_zero() && self.rng.bool() {
                 return Ok(false);
             }
-            self.follow(clerk, claim, |clerk, lock| clerk.wait_for_lock(lock, WAIT))?;
+            self.follow(clerk, claim, WAIT)?;
         }
         Ok(true)
     }
 
     /// Makes a call that waits for a lock or renews it, and records what has changed.
-    fn follow(
-        &mut self,
-        clerk: &mut Clerk,
-        claim: &mut Claim,
-        call: impl FnOnce(&mut Clerk, &mut Lock) -> Result<(), ClerkError>,
-    ) -> Result<(), String> {
+    fn follow(&mut self, clerk: &mut Driver, claim: &mut Claim, wait: Duration) -> Result<(), String> {
         let (before, call_ns) = (claim.lock.clone(), now_ns(self.options.start));
-        if let Err(error) = call(clerk, &mut claim.lock) {
+        if let Err(error @ (ClerkError::Refused { .. } | ClerkError::Local { .. })) = clerk.keep_alive(&mut claim.lock, wait) {
             return self.go_on_after(clerk, &error);
         }
         if claim.lock.token() != before.token() {
@@ -110,7 +113,7 @@ impl Client {
         } else if claim.lock.is_held() && !claim.is_held {
             claim.is_held = true;
             self.tell_step(Some(call_ns), None, claim, LockStep::Hold)
-        } else if claim.lock != before && !claim.lock.left().is_zero() {
+        } else if claim.lock.expires() != before.expires() && !claim.lock.remaining().is_zero() {
             let until_ns = self.until_ns(call_ns, &claim.lock);
             self.tell_step(Some(call_ns), None, claim, LockStep::Renew { until_ns })
         } else {
@@ -119,7 +122,7 @@ impl Client {
     }
 
     /// Writes a key if the claim holds its lock. The value is the token.
-    fn write_under(&mut self, clerk: &mut Clerk, claim: &Claim) -> Result<(), String> {
+    fn write_under(&mut self, clerk: &mut Driver, claim: &Claim) -> Result<(), String> {
         let (key, token) = (claim.name.as_bytes(), claim.lock.token());
         let mut transaction = OwnedTransaction::default();
         transaction.check(key, Condition::Locked(token));
@@ -136,18 +139,21 @@ impl Client {
         }
     }
 
-    fn release(&mut self, clerk: &mut Clerk, claim: &Claim) -> Result<(), String> {
+    fn release(&mut self, clerk: &mut Driver, claim: &Claim) -> Result<(), String> {
         let call_ns = now_ns(self.options.start);
-        let released = clerk.unlock(claim.lock.clone());
+        let released = match clerk.release(&claim.lock) {
+            Err(ClerkError::LockLost) => Ok(false),
+            released => released.map(|()| true),
+        };
         self.tell_step(Some(call_ns), None, claim, LockStep::Release { existed: released.as_ref().ok().copied() })?;
         released.map_or_else(|error| self.go_on_after(clerk, &error), |_| Ok(()))
     }
 
     /// A clerk that the nodes refuse is replaced: their cluster was recovered under a new id.
-    fn go_on_after(&mut self, clerk: &mut Clerk, error: &ClerkError) -> Result<(), String> {
+    fn go_on_after(&mut self, clerk: &mut Driver, error: &ClerkError) -> Result<(), String> {
         self.tolerate(error)?;
         if let ClerkError::Refused { .. } = error {
-            *clerk = self.clerk()?;
+            *clerk = self.driver()?;
         }
         Ok(())
     }
@@ -158,11 +164,11 @@ impl Client {
         self.tell_step(Some(call_ns), Some(claim.lock.token().0), claim, step)
     }
 
-    /// No other client may get the lock before its TTL has passed since this call began, or while `Lock::left` is above zero.
-    fn until_ns(&self, call_ns: u64, lock: &Lock) -> u64 {
+    /// No other client may get the lock before its TTL has passed since this call began, or while `KeepAlive::remaining` is above zero.
+    fn until_ns(&self, call_ns: u64, lock: &KeepAlive) -> u64 {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let now_ns = now_ns(self.options.start);
-        (call_ns + ns(lock.ttl())).max(now_ns + ns(lock.left()))
+        (call_ns + ns(lock.ttl())).max(now_ns + ns(lock.remaining()))
     }
 
     fn tell_step(&self, call_ns: Option<u64>, position: Option<u64>, claim: &Claim, step: LockStep) -> Result<(), String> {

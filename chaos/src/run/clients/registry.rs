@@ -23,14 +23,14 @@ impl Client {
     /// Registers one service after another, each under a lease.
     pub(super) fn serve(&mut self) -> Result<(), String> {
         while !self.is_over() {
-            let mut clerk = self.clerk()?;
-            while !self.is_over() && self.live(&mut clerk)?.is_some() {}
+            let clerk = self.clerk()?;
+            while !self.is_over() && self.live(&clerk)?.is_some() {}
         }
         Ok(())
     }
 
     /// A service registers, renews its lease for some seconds, and ends. `None`: a write had no definite answer, so a new clerk is needed.
-    fn live(&mut self, clerk: &mut Clerk) -> Result<Option<()>, String> {
+    fn live(&mut self, clerk: &Clerk) -> Result<Option<()>, String> {
         let ttl_ms = self.rng.u64(2_000..=4_000);
         let granted = self.write(clerk, Op::Lease(LeaseOp::Grant { ttl_ms }).into(), EventKind::Grant { ttl_ms })?;
         let Some(lease) = granted.map(|written| LeaseId::granted_at(written.position)) else { return Ok(None) };
@@ -70,7 +70,7 @@ impl Client {
         Ok(Some(()))
     }
 
-    fn put(&mut self, clerk: &mut Clerk, key: usize, lease: LeaseId) -> Result<Option<Written>, String> {
+    fn put(&mut self, clerk: &Clerk, key: usize, lease: LeaseId) -> Result<Option<Written>, String> {
         let has_own = key == KEYS - 1;
         // No value is written twice.
         let (key, value) = (format!("{PREFIX}{}/{key}", self.number), format!("c{}t{}", self.number, now_ns(self.options.start)));
@@ -83,10 +83,10 @@ impl Client {
     }
 
     /// `None`: no definite answer.
-    fn write(&mut self, clerk: &mut Clerk, ask: Ask, what: EventKind) -> Result<Option<Written>, String> {
+    fn write(&mut self, clerk: &Clerk, ask: Ask, what: EventKind) -> Result<Option<Written>, String> {
         let call_ns = now_ns(self.options.start);
         let call = clerk.submit(ask, self.options.timeout);
-        let written = match clerk.wait(call) {
+        let written = match call.wait() {
             Ok(Answer::Written(written)) => Some(written),
             Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => self.tolerate(&error).map(|()| None)?,
@@ -103,7 +103,7 @@ impl Client {
     }
 
     /// Reads all keys, or one of any service.
-    fn read(&mut self, clerk: &mut Clerk) -> Result<(), String> {
+    fn read(&mut self, clerk: &Clerk) -> Result<(), String> {
         let (service, is_stale) = (self.rng.usize(..self.options.clients), self.rng.u32(..4) == 0);
         let key = (self.rng.u32(..4) > 0).then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
         let ask = match &key {
@@ -112,7 +112,7 @@ impl Client {
         };
         let call_ns = now_ns(self.options.start);
         let call = clerk.submit(ask, self.options.timeout);
-        match clerk.wait(call) {
+        match call.wait() {
             Ok(Answer::Page { page, .. }) => {
                 let what = EventKind::Read { key, found: page.items.iter().map(found).collect() };
                 self.tell((!is_stale).then_some(call_ns), Some(page.position.0), what)

@@ -32,7 +32,7 @@ impl Client {
     pub(super) fn watch(&mut self, prefix: &str) -> Result<(), String> {
         let (mut view, mut position, mut updates) = (View::new(), None, 0);
         while !self.is_over() {
-            let mut clerk = self.clerk()?;
+            let clerk = self.clerk()?;
             let options = WatchOptions { range: Range::prefix(prefix), since: position, with_state: true };
             let mut watch = clerk.watch(options);
             while !self.is_over() {

@@ -1,28 +1,25 @@
-//! The blocking client: a `Core` with sockets.
+//! A `Core` with sockets, which runs on the caller's thread.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::os::fd::{AsFd, AsRawFd};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use raft::{ClusterId, Index, NodeId};
-pub use tls::Client as Tls;
-use wire::{
-    AccessToken, Expect, LeaseId, LeaseOp, LeaseStatus, MemberChange, NewLease, NodeStatus, Op, SessionId, Value, WriteOutcome, Written,
-};
+use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus};
 
 use crate::ask::Ask;
-use crate::core::{Answer, CallNumber, Core, CoreConfig, Timeouts};
-use crate::error::ClerkError;
+use crate::blocking::block_on;
+use crate::core::{Answer, CallNumber, Core};
+use crate::error::{ClerkError, effective, local};
+use crate::keep_alive::{KeepAlive, Step, since_boot};
+use crate::lists;
+use crate::options::{Options, new_core};
 use crate::overview::{Answers, Overview, Verdict};
 use crate::reason::{Reason, Tried};
 use crate::token::Token;
-use crate::token_file::read_token;
-pub use crate::transport::Finished;
-use crate::transport::{Transport, micros};
+use crate::transport::{Finished, Transport, micros};
 
-/// The default timeout of a call.
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait of one turn. Waking up once an hour costs nothing.
 const TURN: Duration = Duration::from_secs(3600);
 
@@ -34,168 +31,73 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Connections to a load balancer that may reach no new member, before the others count as not answering.
 const BALANCER_TRIES: u32 = 12;
 
-/// Settings of a clerk.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// For a whole call, with all retries.
-    pub timeout: Duration,
-    /// Timeouts after which another server is tried.
-    pub timeouts: Timeouts,
-    /// The expected cluster. Nodes of another one refuse the connection.
-    pub cluster_id: Option<ClusterId>,
-    /// The certificates for TLS. `None`: without TLS.
-    pub tls: Option<Tls>,
-    /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this machine.
-    pub token: Option<AccessToken>,
-    /// A file with the token, instead of `token`. It is read again for each connection and after each denial, so the token can be rotated.
-    pub token_file: Option<PathBuf>,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options { timeout: DEFAULT_TIMEOUT, timeouts: Timeouts::default(), cluster_id: None, tls: None, token: None, token_file: None }
-    }
-}
-
-/// The result of [`Clerk::get`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Reading {
-    /// `None`: the key does not exist.
-    pub value: Option<Value>,
-    /// The log index at which it was read.
-    pub position: Index,
-}
-
-/// The result of [`Clerk::get_stale`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StaleReading {
-    /// `None`: the key does not exist.
-    pub value: Option<Value>,
-    /// The log index at which it was read. Later writes are not included.
-    pub position: Index,
-    /// Milliseconds since the node was up to date with its leader. `None`: not since it started.
-    pub age_ms: Option<u64>,
-}
-
-/// A client of one cluster. It finds and follows the leader, and retries what is safe to retry.
+/// A client for tools with their own event loop, and for operators' requests. Applications use [`Clerk`](crate::Clerk).
+///
+/// It has no thread, so it works only while one of its methods runs. It sends any [`Ask`], and returns the outcome of a write as data, even if
+/// that has changed nothing.
 #[derive(Debug)]
-pub struct Clerk {
-    transport: Transport,
-    pub(crate) endpoints: Vec<String>,
+pub struct Driver {
+    pub(crate) transport: Transport,
+    endpoints: Vec<String>,
     pub(crate) options: Options,
     finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
     /// Calls whose results are dropped.
     forgotten: BTreeSet<CallNumber>,
-    /// The last transaction of unknown outcome.
-    pub(crate) unsettled: Option<Ask>,
 }
 
-impl Clerk {
+impl Driver {
     /// `endpoints` are `HOST:PORT` (see [`parse_endpoint`](crate::parse_endpoint)). The first call connects.
-    pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>, options: Options) -> Result<Clerk, ClerkError> {
+    pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>, options: Options) -> Result<Driver, ClerkError> {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
+        let options = options.with_token()?;
         let transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone()).map_err(local("making a poll"))?;
-        Ok(Clerk { transport, endpoints, options, finished: BTreeMap::new(), forgotten: BTreeSet::new(), unsettled: None })
+        Ok(Driver { transport, endpoints, options, finished: BTreeMap::new(), forgotten: BTreeSet::new() })
     }
 
-    /// Sets the value of `key`.
-    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
-        self.write(Op::Put { key: key.as_ref(), value: value.as_ref() })
+    /// Makes a call, and waits for its answer.
+    pub fn call(&mut self, ask: Ask) -> Result<Answer, ClerkError> {
+        let call = self.submit(ask, self.options.timeout);
+        self.wait(call)
     }
 
-    /// Appends `value` to the value of `key`. A missing key counts as empty.
-    pub fn append(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
-        self.write(Op::Append { key: key.as_ref(), value: value.as_ref() })
-    }
-
-    /// Deletes `key`. `Written::outcome` tells whether it existed.
-    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
-        self.write(Op::Delete { key: key.as_ref() })
-    }
-
-    /// Deletes all keys that begin with `prefix`, at one position, however many. Returns how many there were.
-    pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> Result<u64, ClerkError> {
-        match self.write(Op::DeletePrefix { prefix: prefix.as_ref() })?.outcome {
-            WriteOutcome::DeletedMany(count) => Ok(count),
-            _ => unreachable!("the core answers what was asked"),
-        }
-    }
-
-    /// Sets the value of `key` if it is as expected. `Written::outcome` tells whether it was.
-    pub fn cas(&mut self, key: impl AsRef<[u8]>, expect: Expect<'_>, value: impl AsRef<[u8]>) -> Result<Written, ClerkError> {
-        self.write(Op::Cas { key: key.as_ref(), expect, value: value.as_ref() })
-    }
-
-    /// Adds `amount` to the number in decimal text under `key`. A missing key counts as 0. `Written::outcome` has the sum, or the reason why there is
-    /// none.
-    pub fn incr(&mut self, key: impl AsRef<[u8]>, amount: i64) -> Result<Written, ClerkError> {
-        self.write(Op::Incr { key: key.as_ref(), amount })
-    }
-
-    /// Sets the value of `key`, which is deleted when its lease ends. A lease of its own has the position of the result as its id.
-    /// `WriteOutcome::LeaseNotFound`: nothing was written.
-    pub fn put_leased(
-        &mut self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-        lease: impl Into<NewLease>,
-    ) -> Result<Written, ClerkError> {
-        self.write(Op::PutLeased { key: key.as_ref(), expect: None, lease: lease.into(), value: value.as_ref() })
-    }
-
-    /// Grants a lease, which ends `ttl` after its last renewal, with all keys that were written under it. It never ends early; after the loss of a
-    /// leader it may end later.
-    pub fn grant_lease(&mut self, ttl: Duration) -> Result<LeaseId, ClerkError> {
-        let written = self.write(Op::Lease(LeaseOp::Grant { ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX) }))?;
-        Ok(LeaseId::granted_at(written.position))
-    }
-
-    /// Renews a lease: its TTL restarts, no earlier than the start of this call. Returns false if it does not exist, or has ended.
-    pub fn keep_lease(&mut self, lease: LeaseId) -> Result<bool, ClerkError> {
-        Ok(self.write(Op::Lease(LeaseOp::Keep { lease }))?.outcome != WriteOutcome::LeaseNotFound)
-    }
-
-    /// Ends a lease, and deletes its keys. Returns false if it does not exist, or has ended.
-    pub fn revoke_lease(&mut self, lease: LeaseId) -> Result<bool, ClerkError> {
-        Ok(self.write(Op::Lease(LeaseOp::Revoke { lease }))?.outcome != WriteOutcome::LeaseNotFound)
-    }
-
-    /// All leases, by id.
+    /// The leases that this user may see, by id.
     pub fn leases(&mut self) -> Result<Vec<LeaseStatus>, ClerkError> {
-        let mut all: Vec<LeaseStatus> = Vec::new();
-        loop {
-            let after = all.last().map_or(0, |last| last.lease.0.get());
-            let call = self.submit(Ask::Leases { after }, self.options.timeout);
-            let Answer::Leases { leases, last } = self.wait(call)? else { unreachable!("the core answers what was asked") };
-            all.extend(leases);
-            if last {
-                return Ok(all);
+        block_on(lists::leases(|ask| ready(self.call(ask))))
+    }
+
+    /// The holders and waiters of the locks with this prefix.
+    pub fn locks(&mut self, prefix: impl AsRef<[u8]>) -> Result<Vec<LockClaim>, ClerkError> {
+        block_on(lists::locks(prefix.as_ref(), |ask| ready(self.call(ask))))
+    }
+
+    /// Makes the next call for a lock or lease, or waits for at most `wait` until one is due. It returns early when a
+    /// [watched descriptor](Driver::watch_descriptor) is readable. An error is that of one call: continue until [`KeepAlive::has_ended`].
+    pub fn keep_alive(&mut self, kept: &mut KeepAlive, wait: Duration) -> Result<(), ClerkError> {
+        match kept.next(since_boot(), self.options.timeout, wait) {
+            Step::Sleep(time) => self.step(time).map(drop),
+            Step::Call(ask, timeout) => {
+                let call = self.submit(ask, timeout);
+                // Without its answer, a claim could not be released.
+                let outcome = if kept.is_acquiring() { Some(self.wait(call)) } else { self.wait_for(call, Duration::MAX).transpose() };
+                let Some(outcome) = outcome else {
+                    self.forget(call);
+                    return Ok(());
+                };
+                kept.finished(since_boot(), outcome)
             }
         }
     }
 
-    /// Reads `key`, with the effects of all calls that finished before this one began.
-    pub fn get(&mut self, key: impl Into<Vec<u8>>) -> Result<Reading, ClerkError> {
-        let call = self.submit(Ask::Get { key: key.into() }, self.options.timeout);
-        match self.wait(call)? {
-            Answer::Value { value, position } => Ok(Reading { value, position }),
-            _ => unreachable!("the core answers what was asked"),
-        }
-    }
-
-    /// Reads what any one node has applied under `key`, even without a leader. The result says how old it may be.
-    pub fn get_stale(&mut self, key: impl Into<Vec<u8>>) -> Result<StaleReading, ClerkError> {
-        let call = self.submit(Ask::GetStale { key: key.into() }, self.options.timeout);
-        match self.wait(call)? {
-            Answer::StaleValue { value, position, age_ms } => Ok(StaleReading { value, position, age_ms }),
-            _ => unreachable!("the core answers what was asked"),
-        }
+    /// Releases a lock or stops waiting for it, or revokes a lease. [`ClerkError::LockLost`], [`ClerkError::LeaseNotFound`]: it had ended.
+    pub fn release(&mut self, kept: &KeepAlive) -> Result<(), ClerkError> {
+        let Some((ask, timeout)) = kept.release(self.options.timeout) else { return Ok(()) };
+        let call = self.submit(ask, timeout);
+        effective(self.wait(call)?.written()).map(drop)
     }
 
     /// Changes the membership of the cluster. Returns the log index of the new one.
     pub fn change_members(&mut self, change: MemberChange) -> Result<Index, ClerkError> {
-        let call = self.submit(Ask::ChangeMembers(change), self.options.timeout);
-        match self.wait(call)? {
+        match self.call(Ask::ChangeMembers(change))? {
             Answer::Changed { position } => Ok(position),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -203,8 +105,7 @@ impl Clerk {
 
     /// Sets the highest level that the cluster may have; `None`: the highest that all members support. Returns the log index of the change.
     pub fn pin_level(&mut self, level: Option<u16>) -> Result<Index, ClerkError> {
-        let call = self.submit(Ask::PinLevel { level }, self.options.timeout);
-        match self.wait(call)? {
+        match self.call(Ask::PinLevel { level })? {
             Answer::Changed { position } => Ok(position),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -212,26 +113,15 @@ impl Clerk {
 
     /// Hands leadership to the voter with this name, or to any. Returns the new leader.
     pub fn transfer_leader(&mut self, to: Option<&str>) -> Result<NodeId, ClerkError> {
-        let call = self.submit(Ask::TransferLeader { to: to.map(str::to_owned) }, self.options.timeout);
-        match self.wait(call)? {
+        match self.call(Ask::TransferLeader { to: to.map(str::to_owned) })? {
             Answer::Transferred { leader } => Ok(leader),
             _ => unreachable!("the core answers what was asked"),
         }
     }
 
-    /// Settles a write of unknown outcome, perhaps from another process. It takes effect at most once.
-    ///
-    /// # Panics
-    /// If the token belongs to another write: see [`Token::is_of`].
-    pub fn resume(&mut self, token: Token, ask: Ask) -> Result<Written, ClerkError> {
-        let call = self.submit_resumed(token, ask, self.options.timeout);
-        self.wait_written(call)
-    }
-
     /// The status of the node at this address.
     pub fn status(&mut self, address: &str) -> Result<NodeStatus, ClerkError> {
-        let call = self.submit(Ask::Status { address: address.into() }, self.options.timeout);
-        match self.wait(call)? {
+        match self.call(Ask::Status { address: address.into() })? {
             Answer::Status(status) => Ok(*status),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -335,18 +225,6 @@ impl Clerk {
         overview
     }
 
-    pub(crate) fn write(&mut self, op: Op<'_>) -> Result<Written, ClerkError> {
-        let call = self.submit(op.into(), self.options.timeout);
-        self.wait_written(call)
-    }
-
-    pub(crate) fn wait_written(&mut self, call: CallNumber) -> Result<Written, ClerkError> {
-        match self.wait(call)? {
-            Answer::Written(written) => Ok(written),
-            _ => unreachable!("the core answers what was asked"),
-        }
-    }
-
     /// Starts a call without waiting for it. Any number may be in flight; a session sends 64 writes at a time.
     pub fn submit(&mut self, ask: Ask, timeout: Duration) -> CallNumber {
         let now_us = self.transport.now_us();
@@ -362,14 +240,14 @@ impl Clerk {
         self.transport.core_mut(0).resume(now_us, ask, token, micros(timeout))
     }
 
-    /// Uses one session for all writes until [`leave_session`](Clerk::leave_session), even if the outcome of some is unknown. Then one token settles
+    /// Uses one session for all writes until [`leave_session`](Driver::leave_session), even if the outcome of some is unknown. Then one token settles
     /// all of them.
     pub fn hold_session(&mut self) {
         self.transport.core_mut(0).hold_session();
     }
 
     /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns a token for the next write, which must have this
-    /// [digest](Token::digest_of). Once any clerk has [resumed](Clerk::resume) it, none of the older writes can take effect any more. That holds
+    /// [digest](Token::digest_of). Once any clerk has [resumed](Driver::submit_resumed) it, none of the older writes can take effect any more. That holds
     /// after an answer, and after [`ClerkError::Unknown`] without a token, which means that the cluster has forgotten the session; then repeat the
     /// next write.
     pub fn leave_session(&mut self, next_digest: u32) -> Option<Token> {
@@ -426,7 +304,7 @@ impl Clerk {
     }
 
     /// Like `wait`, for a call without a deadline. Calls `stop` after every event; returns `None` if that has ended the call.
-    pub(crate) fn wait_within_timeout(&mut self, call: CallNumber, mut stop: impl FnMut() -> bool) -> Result<Option<Answer>, ClerkError> {
+    pub fn wait_within_timeout(&mut self, call: CallNumber, mut stop: impl FnMut() -> bool) -> Result<Option<Answer>, ClerkError> {
         let began = Instant::now();
         loop {
             // Read first, then check the time: the reply may have come before the caller began to wait.
@@ -448,7 +326,7 @@ impl Clerk {
     }
 
     /// Ends a call, and drops its result.
-    pub(crate) fn forget(&mut self, call: CallNumber) {
+    pub fn forget(&mut self, call: CallNumber) {
         if self.finished.remove(&call).is_none() {
             self.forgotten.insert(call);
             self.give_up(call);
@@ -456,7 +334,7 @@ impl Clerk {
     }
 
     /// Like `wait`, but returns `None` after this time, or when a watched descriptor is readable. The call continues.
-    pub(crate) fn wait_for(&mut self, call: CallNumber, wait: Duration) -> Result<Option<Answer>, ClerkError> {
+    pub fn wait_for(&mut self, call: CallNumber, wait: Duration) -> Result<Option<Answer>, ClerkError> {
         let (began, mut is_over) = (Instant::now(), false);
         loop {
             if let Some(outcome) = self.finished.remove(&call) {
@@ -470,8 +348,8 @@ impl Clerk {
         }
     }
 
-    /// Returns whether a watched descriptor is readable.
-    pub(crate) fn step(&mut self, wait: Duration) -> Result<bool, ClerkError> {
+    /// Runs for at most `wait`, and keeps the results of calls. Returns whether a watched descriptor is readable.
+    pub fn step(&mut self, wait: Duration) -> Result<bool, ClerkError> {
         let (finished, forgotten) = (&mut self.finished, &mut self.forgotten);
         let mut keep = |_: usize, _: &mut Core, _: u64, (call, outcome): Finished| {
             if !forgotten.remove(&call) {
@@ -480,30 +358,4 @@ impl Clerk {
         };
         self.transport.turn(wait, &mut keep).map_err(local("waiting for the network"))
     }
-}
-
-/// A core with a new session.
-pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkError> {
-    let random = || getrandom::u64().map_err(|error| local("drawing a session")(std::io::Error::other(error.to_string())));
-    let read = |path: &PathBuf| read_token(path).map_err(|error| std::io::Error::new(error.kind(), format!("{}: {error}", path.display())));
-    let token = options.token_file.as_ref().map(read).transpose().map_err(local("reading the token"))?;
-    let mut core = Core::new(CoreConfig {
-        endpoints: endpoints.to_vec(),
-        session: SessionId(u128::from(random()?) << 64 | u128::from(random()?)),
-        seed: random()?,
-        cluster_id: options.cluster_id,
-        token: token.or_else(|| options.token.clone()),
-        timeouts: options.timeouts,
-    });
-    core.refresh_while_idle();
-    // A pipe can be read only once.
-    if let Some(path) = options.token_file.clone().filter(|path| path.is_file()) {
-        core.set_token_source(move || read_token(&path).ok());
-    }
-    Ok(core)
-}
-
-/// An error of this process, not of the cluster.
-pub fn local(doing: &'static str) -> impl FnOnce(std::io::Error) -> ClerkError {
-    move |source| ClerkError::Local { doing, source }
 }

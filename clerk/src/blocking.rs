@@ -1,0 +1,34 @@
+//! Waits for a future on the calling thread. Each operation is written once, as a future.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    block_within(Duration::MAX, future).expect("the wait has no end")
+}
+
+/// `None`: the future was not ready within this time.
+pub(crate) fn block_within<T>(wait: Duration, future: impl Future<Output = T>) -> Option<T> {
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let (mut future, until) = (pin!(future), Instant::now().checked_add(wait));
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return Some(output);
+        }
+        match until {
+            Some(until) => thread::park_timeout(until.checked_duration_since(Instant::now())?),
+            None => thread::park(),
+        }
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}

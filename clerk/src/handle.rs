@@ -1,0 +1,251 @@
+//! The clients for applications, blocking and async, and their operations on keys.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use wire::{Expect, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, WriteOutcome, Written};
+
+use crate::answer::{Answer, Deleted, Incremented, Reading, StaleReading, Stored};
+use crate::ask::Ask;
+use crate::blocking::block_on;
+use crate::cache::Listing;
+use crate::driver::Driver;
+use crate::endpoint::parse_endpoint;
+use crate::error::{ClerkError, effective, local};
+use crate::lists;
+use crate::options::Options;
+use crate::token::Token;
+use crate::transport::micros;
+use crate::worker::{Order, Pending, Worker, locked};
+
+/// Writes of unknown outcome that are kept for `settle`.
+const UNSETTLED_MAX: usize = 512;
+
+/// A client of one cluster. It finds the leader, follows changes of the members, and retries what is safe to retry.
+///
+/// Clones are cheap. They share one background thread and its connections, on which the calls of all threads are pipelined.
+#[derive(Clone, Debug)]
+pub struct Clerk(pub(crate) AsyncClerk);
+
+/// Like [`Clerk`], with futures for tokio or any other executor. A busy executor delays no renewal, since a thread of its own does the I/O.
+///
+/// **Dropping a future** that was polled drops only its result. The call continues until it is answered or times out, so a write may still take
+/// effect, at most once, and even after later writes. A lock or lease that was being acquired is released. Scans and watches lose nothing.
+#[derive(Clone, Debug)]
+pub struct AsyncClerk {
+    pub(crate) worker: Arc<Worker>,
+    pub(crate) timeout: Duration,
+    unsettled: Arc<Mutex<VecDeque<(Token, Ask)>>>,
+}
+
+impl Clerk {
+    /// `endpoints` are `HOST[:PORT]` of some members, or of a load balancer. The first call connects.
+    ///
+    /// [`ClerkError::Local`]: an endpoint is invalid, there is none, or the token file cannot be read.
+    pub fn new(endpoints: impl IntoIterator<Item = impl AsRef<str>>, options: Options) -> Result<Clerk, ClerkError> {
+        AsyncClerk::new(endpoints, options).map(Clerk)
+    }
+
+    /// A clone whose calls have another timeout.
+    pub fn with_timeout(&self, timeout: Duration) -> Clerk {
+        Clerk(self.0.with_timeout(timeout))
+    }
+
+    /// Starts any call without waiting for it. Calls in flight together take effect in any order. The answer to a write is `Ok` even if it has
+    /// changed nothing: see [`Written::outcome`].
+    pub fn submit(&self, ask: Ask, timeout: Duration) -> Pending {
+        self.0.submit(ask, timeout)
+    }
+
+    /// Like `submit`, for a write of unknown outcome, perhaps of another process. It takes effect at most once.
+    /// [`ClerkError::Declined`]: the token belongs to another write.
+    pub fn submit_resumed(&self, token: Token, ask: Ask, timeout: Duration) -> Pending {
+        self.0.submit_resumed(token, ask, timeout)
+    }
+
+    /// A client of the same cluster with its own connections, for the status and for changes of the members.
+    pub fn driver(&self) -> Result<Driver, ClerkError> {
+        let mut driver = self.0.worker.order(Order::Fork).wait()?;
+        driver.options.timeout = self.0.timeout;
+        Ok(driver)
+    }
+}
+
+impl AsyncClerk {
+    /// See [`Clerk::new`].
+    pub fn new(endpoints: impl IntoIterator<Item = impl AsRef<str>>, options: Options) -> Result<AsyncClerk, ClerkError> {
+        let invalid = |why: String| local("reading the endpoints")(io::Error::new(io::ErrorKind::InvalidInput, why));
+        let parsed: Result<Vec<String>, _> = endpoints.into_iter().map(|endpoint| parse_endpoint(endpoint.as_ref())).collect();
+        let endpoints = parsed.map_err(|error| invalid(error.to_string()))?;
+        if endpoints.is_empty() {
+            return Err(invalid("there is none: name a node, as in 127.0.0.1:7117".into()));
+        }
+        Ok(AsyncClerk {
+            timeout: options.timeout,
+            worker: Arc::new(Worker::start(endpoints, options.with_token()?)?),
+            unsettled: Arc::default(),
+        })
+    }
+
+    /// A clone that blocks.
+    pub fn blocking(&self) -> Clerk {
+        Clerk(self.clone())
+    }
+
+    /// A clone whose calls have another timeout.
+    pub fn with_timeout(&self, timeout: Duration) -> AsyncClerk {
+        AsyncClerk { timeout, ..self.clone() }
+    }
+
+    /// See [`Clerk::submit`].
+    pub fn submit(&self, ask: Ask, timeout: Duration) -> Pending {
+        self.worker.order(|reply| Order::Call { ask, resumed: None, timeout, reply })
+    }
+
+    /// See [`Clerk::submit_resumed`].
+    pub fn submit_resumed(&self, token: Token, ask: Ask, timeout: Duration) -> Pending {
+        self.worker.order(|reply| Order::Call { ask, resumed: Some(token), timeout, reply })
+    }
+
+    pub(crate) fn call(&self, ask: Ask) -> Pending {
+        self.submit(ask, self.timeout)
+    }
+
+    pub(crate) fn sleep(&self, time: Duration) -> Pending<()> {
+        self.worker.order(|reply| Order::Sleep(time, reply))
+    }
+
+    /// Keeps the write for `settle` if its outcome is unknown.
+    pub(crate) async fn attempt(&self, op: Op<'_>) -> Result<Written, ClerkError> {
+        self.call(op.into()).await.map(Answer::written).inspect_err(|error| {
+            let mut unsettled = locked(&self.unsettled);
+            error.resume().into_iter().for_each(|token| unsettled.push_front((*token, op.into())));
+            unsettled.truncate(UNSETTLED_MAX);
+        })
+    }
+
+    async fn write(&self, op: Op<'_>) -> Result<Written, ClerkError> {
+        effective(self.attempt(op).await?)
+    }
+}
+
+/// Defines each operation for both clients.
+macro_rules! operations {
+    ($($(#[$doc:meta])* async fn $name:ident(&$this:ident $(, $argument:ident: $type:ty)*) -> $output:ty $body:block)*) => {
+        impl AsyncClerk {
+            $($(#[$doc])* pub async fn $name(&$this $(, $argument: $type)*) -> Result<$output, ClerkError> $body)*
+        }
+
+        impl Clerk {
+            $($(#[$doc])* pub fn $name(&self $(, $argument: $type)*) -> Result<$output, ClerkError> {
+                block_on(self.0.$name($($argument),*))
+            })*
+        }
+    };
+}
+
+operations! {
+    /// Reads `key`, with the effects of all calls that finished before this one began.
+    async fn get(&self, key: impl AsRef<[u8]>) -> Reading {
+        match self.call(Ask::Get { key: key.as_ref().to_vec() }).await? {
+            Answer::Value { value, position } => Ok(Reading { value, position }),
+            _ => unreachable!("the core answers what was asked"),
+        }
+    }
+
+    /// Reads what any one node has applied under `key`, even without a leader. The result says how old it may be.
+    async fn get_stale(&self, key: impl AsRef<[u8]>) -> StaleReading {
+        match self.call(Ask::GetStale { key: key.as_ref().to_vec() }).await? {
+            Answer::StaleValue { value, position, age_ms } => Ok(StaleReading { value, position, age_ms }),
+            _ => unreachable!("the core answers what was asked"),
+        }
+    }
+
+    /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the request.
+    async fn get_many(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Listing {
+        let keys = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
+        let (page, _) = self.call(Ask::GetMany { keys, stale: false }).await?.page();
+        Ok(Listing { items: page.items, position: page.position })
+    }
+
+    /// Sets the value of `key`.
+    async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
+        self.write(Op::Put { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
+    }
+
+    /// Sets the value of `key`, which is deleted when the lease ends: a guard, a [`LeaseId`], or a `Duration` for a lease of its own.
+    /// Fails with [`ClerkError::LeaseNotFound`] if it has ended.
+    async fn put_leased(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>) -> Stored {
+        let op = Op::PutLeased { key: key.as_ref(), expect: None, lease: lease.into(), value: value.as_ref() };
+        self.write(op).await.map(Stored::of)
+    }
+
+    /// Appends `value` to the value of `key`. A missing key counts as empty.
+    async fn append(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
+        self.write(Op::Append { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
+    }
+
+    /// Sets the value of `key` if it is as expected, and fails with [`ClerkError::NotSwapped`] otherwise.
+    async fn cas(&self, key: impl AsRef<[u8]>, expect: Expect<'_>, value: impl AsRef<[u8]>) -> Stored {
+        self.write(Op::Cas { key: key.as_ref(), expect, value: value.as_ref() }).await.map(Stored::of)
+    }
+
+    /// Adds `amount` to the number in decimal text under `key`. A missing key counts as 0. Fails with [`ClerkError::NotANumber`] or
+    /// [`ClerkError::Overflow`] if there is no sum.
+    async fn incr(&self, key: impl AsRef<[u8]>, amount: i64) -> Incremented {
+        match self.write(Op::Incr { key: key.as_ref(), amount }).await? {
+            Written { outcome: WriteOutcome::Incremented(value), version, position } => Ok(Incremented { value, version, position }),
+            _ => unreachable!("the core answers what was asked"),
+        }
+    }
+
+    /// Deletes `key`. Fails with [`ClerkError::KeyNotFound`] if it does not exist.
+    async fn delete(&self, key: impl AsRef<[u8]>) -> Deleted {
+        Ok(Deleted { count: 1, position: self.write(Op::Delete { key: key.as_ref() }).await?.position })
+    }
+
+    /// Deletes all keys that begin with `prefix`, at one position. Their number may be 0.
+    async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Deleted {
+        match self.write(Op::DeletePrefix { prefix: prefix.as_ref() }).await? {
+            Written { outcome: WriteOutcome::DeletedMany(count), position, .. } => Ok(Deleted { count, position }),
+            _ => unreachable!("the core answers what was asked"),
+        }
+    }
+
+    /// Grants a lease that the caller renews. It ends `ttl` after its last renewal, never earlier. [`lease`](Self::lease) renews it by itself.
+    async fn grant_lease(&self, ttl: Duration) -> LeaseId {
+        Ok(LeaseId::granted_at(self.write(Op::Lease(LeaseOp::Grant { ttl_ms: micros(ttl) / 1000 })).await?.position))
+    }
+
+    /// Restarts the TTL of a lease. Fails with [`ClerkError::LeaseNotFound`] if it has ended.
+    async fn keep_lease(&self, lease: LeaseId) -> () {
+        self.write(Op::Lease(LeaseOp::Keep { lease })).await.map(drop)
+    }
+
+    /// Ends a lease, and deletes its keys. Fails with [`ClerkError::LeaseNotFound`] if it has ended.
+    async fn revoke_lease(&self, lease: LeaseId) -> () {
+        self.write(Op::Lease(LeaseOp::Revoke { lease })).await.map(drop)
+    }
+
+    /// The leases that this user may see, by id.
+    async fn leases(&self) -> Vec<LeaseStatus> {
+        lists::leases(|ask| self.call(ask)).await
+    }
+
+    /// The holders and waiters of the locks with this prefix.
+    async fn locks(&self, prefix: impl AsRef<[u8]>) -> Vec<LockClaim> {
+        lists::locks(prefix.as_ref(), |ask| self.call(ask)).await
+    }
+
+    /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`]. It takes effect at most once, and fails if it has
+    /// changed nothing. The last 512 such writes are kept; any other stays `Unknown`, without a token.
+    async fn settle(&self, token: &Token) -> Written {
+        let kept = locked(&self.unsettled).iter().find(|(kept, _)| kept == token).cloned();
+        let (token, ask) = kept.ok_or(ClerkError::Unknown { resume: None, endpoints: Vec::new() })?;
+        let written = self.submit_resumed(token, ask, self.timeout).await?.written();
+        locked(&self.unsettled).retain(|(kept, _)| *kept != token);
+        effective(written)
+    }
+}

@@ -1,0 +1,269 @@
+//! Acquires and renews a lock or a lease, without I/O: which call comes next, and what its answer means.
+
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
+use raft::Index;
+use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, WriteOutcome};
+
+use crate::answer::Answer;
+use crate::ask::Ask;
+use crate::backoff::Backoff;
+use crate::error::{ClerkError, effective};
+use crate::transport::micros;
+
+/// A node replies after this time, even if others still hold the lock.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The longest sleep: a timeout does not advance while the machine is suspended.
+pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// The clock of locks, leases and caches: the time since the machine was started. It also passes while the machine is suspended.
+#[inline]
+pub fn since_boot() -> Duration {
+    clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).expect("every Linux has this clock")
+}
+
+/// The state of a lock or lease for [`Driver::keep_alive`](crate::Driver::keep_alive). Applications use guards, which do that in the background.
+#[derive(Clone, Debug)]
+pub struct KeepAlive {
+    /// The name of the lock, and whether it is shared. `None`: a lease.
+    lock: Option<(Vec<u8>, bool)>,
+    ttl: Duration,
+    interval: Duration,
+    state: State,
+    token: Index,
+    expires: Duration,
+    renewal_due: Duration,
+    paused_until: Duration,
+    backoff: Backoff,
+    /// The last call, and when it began.
+    call: (Job, Duration),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    New,
+    /// Others hold the lock. A claim that ends meanwhile is made again, at the end of the queue.
+    Waiting,
+    /// Until it expires, which is final.
+    Acquired,
+    Failed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Job {
+    Acquire,
+    Wait,
+    Renew,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    /// Make this call with this timeout, and pass its outcome to `finished`.
+    Call(Ask, Duration),
+    Sleep(Duration),
+}
+
+impl KeepAlive {
+    /// A lease that is yet to be granted.
+    pub fn lease(ttl: Duration) -> KeepAlive {
+        let (ttl, zero) = (Duration::from_millis(micros(ttl) / 1000), Duration::ZERO);
+        KeepAlive {
+            lock: None,
+            ttl,
+            interval: ttl / 3,
+            state: State::New,
+            token: Index(0),
+            expires: zero,
+            renewal_due: zero,
+            paused_until: zero,
+            backoff: Backoff::default(),
+            call: (Job::Acquire, zero),
+        }
+    }
+
+    /// A lock that is yet to be claimed.
+    pub fn lock(name: impl AsRef<[u8]>, shared: bool, ttl: Duration) -> KeepAlive {
+        KeepAlive { lock: Some((name.as_ref().to_vec(), shared)), ..KeepAlive::lease(ttl) }
+    }
+
+    /// A lease whose status was requested at the time `asked` of [`since_boot`]. It is renewed at once, and then at this interval.
+    pub fn existing(status: &LeaseStatus, asked: Duration, interval: Duration) -> KeepAlive {
+        let (token, expires) = (Index(status.lease.0.get()), asked + Duration::from_millis(status.remaining_ms));
+        KeepAlive { state: State::Acquired, token, expires, interval, ..KeepAlive::lease(Duration::from_millis(status.ttl_ms)) }
+    }
+
+    /// The fencing token of the lock, or the id of the lease. 0 before the first answer.
+    pub fn token(&self) -> Index {
+        self.token
+    }
+
+    /// How long it lasts after a renewal.
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// The time of [`since_boot`] before which it does not expire, if no clock of the cluster runs faster than this one.
+    pub fn expires(&self) -> Duration {
+        self.expires
+    }
+
+    /// The time until then.
+    pub fn remaining(&self) -> Duration {
+        self.expires.saturating_sub(since_boot())
+    }
+
+    /// Whether it was acquired, and has not expired.
+    pub fn is_held(&self) -> bool {
+        self.state == State::Acquired && !self.remaining().is_zero()
+    }
+
+    /// Whether it was lost, or cannot be acquired.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended_at(since_boot())
+    }
+
+    fn has_ended_at(&self, now: Duration) -> bool {
+        self.state == State::Failed || self.state == State::Acquired && self.expires <= now
+    }
+
+    /// Whether the last call asks for a new claim or lease.
+    pub(crate) fn is_acquiring(&self) -> bool {
+        self.call.0 == Job::Acquire
+    }
+
+    /// The error that says that it has ended.
+    pub(crate) fn loss(&self) -> ClerkError {
+        if self.lock.is_some() { ClerkError::LockLost } else { ClerkError::LeaseNotFound }
+    }
+
+    /// `timeout` is that of the client's calls. `wait` limits sleeps, renewals and the wait at a node.
+    pub(crate) fn next(&mut self, now: Duration, timeout: Duration, wait: Duration) -> Step {
+        let sleep = |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
+        let due = if self.state == State::Acquired { self.renewal_due.max(self.paused_until).min(self.expires) } else { self.paused_until };
+        let (job, ask, timeout) = match &self.lock {
+            _ if self.has_ended_at(now) => return sleep(Duration::MAX),
+            _ if now < due => return sleep(due),
+            Some((name, shared)) if self.expires <= now => {
+                (Job::Acquire, Op::Lock(LockOp::Claim { name, shared: *shared, lease: self.ttl.into() }).into(), timeout)
+            }
+            None if self.expires <= now => (Job::Acquire, Op::Lease(LeaseOp::Grant { ttl_ms: micros(self.ttl) / 1000 }).into(), timeout),
+            Some((name, _)) if now < self.renewal_due => {
+                let wait = wait.min(self.renewal_due - now).min(WAIT_MAX);
+                let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
+                (
+                    Job::Wait,
+                    Ask::WaitLock { name: name.clone(), token: self.token, wait_ms, unused: false },
+                    wait + timeout.min(self.interval),
+                )
+            }
+            _ => (
+                Job::Renew,
+                Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(self.token) }).into(),
+                timeout.min(self.expires - now).min(wait),
+            ),
+        };
+        self.call = (job, now);
+        Step::Call(ask, timeout)
+    }
+
+    /// Returns the error of a call that has failed.
+    pub(crate) fn finished(&mut self, now: Duration, outcome: Result<Answer, ClerkError>) -> Result<(), ClerkError> {
+        let (job, began) = self.call;
+        self.paused_until = began + self.backoff.after(&outcome).min(self.ttl / 10);
+        match (job, outcome) {
+            (Job::Acquire, Err(error)) => {
+                let error = match error {
+                    ClerkError::Unknown { endpoints, .. } => ClerkError::NotDone { endpoints }, // nobody uses it, and it expires
+                    error => error,
+                };
+                if self.state == State::New || !matches!(error, ClerkError::NotDone { .. }) {
+                    self.state = State::Failed;
+                }
+                return Err(error);
+            }
+            (_, Err(error)) => return Err(error),
+            _ if self.has_ended_at(now) => {}
+            (Job::Acquire, Ok(answer)) => {
+                let written = effective(answer.written()).inspect_err(|_| self.state = State::Failed)?;
+                self.token = written.position;
+                self.renewed(began);
+                self.state = if written.outcome == WriteOutcome::Done && now < self.expires { State::Acquired } else { State::Waiting };
+            }
+            (Job::Renew, Ok(Answer::Written(written))) if written.outcome == WriteOutcome::Done => self.renewed(began),
+            (Job::Renew, Ok(_)) | (Job::Wait, Ok(Answer::Claim(ClaimState::Ended))) => {
+                self.expires = Duration::ZERO;
+                return Err(self.loss());
+            }
+            (Job::Wait, Ok(Answer::Claim(ClaimState::Held))) if now < self.expires => self.state = State::Acquired,
+            (Job::Wait, Ok(_)) => {}
+        }
+        Ok(())
+    }
+
+    /// The cluster counts the TTL from the entry, which came later than the first request.
+    fn renewed(&mut self, began: Duration) {
+        (self.expires, self.renewal_due) = (began + self.ttl, began + self.interval);
+    }
+
+    /// The call that ends it, and its timeout. `None`: there is nothing to end.
+    pub(crate) fn release(&self, timeout: Duration) -> Option<(Ask, Duration)> {
+        let op = match &self.lock {
+            _ if self.token == Index(0) => return None,
+            Some((name, _)) => Op::Lock(LockOp::Release { name, token: self.token }),
+            None => Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(self.token) }),
+        };
+        Some((op.into(), timeout.min(self.remaining().max(SLEEP_MAX)))) // after that it has ended anyway
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Makes the next call, which is answered so. The times are in seconds.
+    fn answer(kept: &mut KeepAlive, (began, ended): (u32, u32), outcome: WriteOutcome) {
+        assert!(matches!(kept.next(began * SECOND, Duration::MAX, Duration::MAX), Step::Call(..)));
+        kept.finished(ended * SECOND, Ok(Answer::Written(wire::Written { outcome, version: 0, position: Index(ended.into()) }))).unwrap();
+    }
+
+    fn claimed(outcome: WriteOutcome) -> KeepAlive {
+        let mut kept = KeepAlive::lock("l", false, 30 * SECOND);
+        answer(&mut kept, (100, 105), outcome);
+        kept
+    }
+
+    #[test]
+    fn the_ttl_counts_from_the_request_and_a_loss_is_final() {
+        let mut kept = claimed(WriteOutcome::Done);
+        assert_eq!(kept.expires(), 130 * SECOND);
+        answer(&mut kept, (110, 120), WriteOutcome::Done);
+        assert_eq!(kept.expires(), 140 * SECOND);
+        answer(&mut kept, (139, 141), WriteOutcome::Done);
+        assert!(kept.has_ended_at(141 * SECOND));
+    }
+
+    #[test]
+    fn a_waiting_claim_that_has_expired_is_made_again() {
+        let mut kept = claimed(WriteOutcome::Waiting);
+        answer(&mut kept, (130, 131), WriteOutcome::Done);
+        assert_eq!((kept.token(), kept.state), (Index(131), State::Acquired));
+    }
+
+    #[test]
+    fn denied_renewals_are_repeated_with_pauses_until_the_lock_expires() {
+        let (mut kept, mut now, mut calls) = (claimed(WriteOutcome::Done), 105 * SECOND, 0);
+        while !kept.has_ended_at(now) && calls < 100 {
+            match kept.next(now, SECOND, Duration::MAX) {
+                Step::Sleep(time) => now += time,
+                Step::Call(..) => {
+                    kept.finished(now, Err(ClerkError::Denied { message: String::new() })).unwrap_err();
+                    calls += 1;
+                }
+            }
+        }
+        assert_eq!((now, calls), (130 * SECOND, 14));
+    }
+}

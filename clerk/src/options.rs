@@ -1,0 +1,68 @@
+//! The settings of a client.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use raft::ClusterId;
+use tls::Client as Tls;
+use wire::{AccessToken, SessionId};
+
+use crate::core::{Core, CoreConfig, Timeouts};
+use crate::error::{ClerkError, local};
+use crate::token_file::read_token;
+
+/// The default timeout of a call.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Settings of a clerk.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// For a whole call, with all retries.
+    pub timeout: Duration,
+    /// Timeouts after which another server is tried.
+    pub timeouts: Timeouts,
+    /// The expected cluster. Nodes of another one refuse the connection.
+    pub cluster_id: Option<ClusterId>,
+    /// The certificates for TLS. `None`: without TLS.
+    pub tls: Option<Tls>,
+    /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this machine.
+    pub token: Option<AccessToken>,
+    /// A file with the token, instead of `token`. It is read again for each connection and after each denial, so the token can be rotated.
+    pub token_file: Option<PathBuf>,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options { timeout: DEFAULT_TIMEOUT, timeouts: Timeouts::default(), cluster_id: None, tls: None, token: None, token_file: None }
+    }
+}
+
+impl Options {
+    /// Reads `token_file` for the first time. Later failures to read it are not errors.
+    pub(crate) fn with_token(mut self) -> Result<Options, ClerkError> {
+        if let Some(path) = self.token_file.as_ref().filter(|_| self.token.is_none()) {
+            let named = |error: std::io::Error| std::io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+            self.token = Some(read_token(path).map_err(named).map_err(local("reading the token"))?);
+            self.token_file.take_if(|path| !path.is_file()); // a pipe can be read only once
+        }
+        Ok(self)
+    }
+}
+
+/// A core with a new session.
+pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkError> {
+    let random = || getrandom::u64().map_err(|error| local("drawing a session")(std::io::Error::other(error.to_string())));
+    let mut core = Core::new(CoreConfig {
+        endpoints: endpoints.to_vec(),
+        session: SessionId(u128::from(random()?) << 64 | u128::from(random()?)),
+        seed: random()?,
+        cluster_id: options.cluster_id,
+        token: options.token.clone(),
+        timeouts: options.timeouts,
+    });
+    core.refresh_while_idle();
+    if let Some(path) = options.token_file.clone() {
+        core.set_token_source(move || read_token(&path).ok());
+    }
+    Ok(core)
+}

@@ -1,0 +1,105 @@
+//! Spreads calls over connections. A node reads no more from a connection with 64 unanswered requests, so watches could block writes on it, and
+//! writes could delay renewals.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::answer::Answer;
+use crate::ask::Ask;
+use crate::core::{CallNumber, ConnectionId};
+use crate::error::{ClerkError, local};
+use crate::options::{Options, new_core};
+use crate::token::Token;
+use crate::transport::{Transport, micros};
+
+/// Calls of one lane before the next is used.
+const CALLS_MAX: usize = 64;
+/// Lanes for each kind of short calls. Further calls queue.
+const LANES_MAX: usize = 8;
+/// The bits of a connection's id below the number of its lane.
+const CONNECTION_BITS: u32 = 40;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    Plain,
+    /// Acquires, renews or releases a lock or lease.
+    Upkeep,
+    /// Waits at the node.
+    Waiting,
+}
+
+/// A lane is a core, with its own session and connections. `T` says who waits for a call.
+pub(super) struct Lanes<T> {
+    pub(super) transport: Transport,
+    endpoints: Vec<String>,
+    pub(super) options: Options,
+    /// Indexed like the clients of the transport. The first core has no kind before the first call.
+    kinds: Vec<Kind>,
+    calls: BTreeMap<(usize, CallNumber), T>,
+}
+
+pub(super) type Outcome = Result<Answer, ClerkError>;
+
+impl<T> Lanes<T> {
+    pub(super) fn new(endpoints: Vec<String>, options: Options) -> Result<Lanes<T>, ClerkError> {
+        let transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone()).map_err(local("making a poll"))?;
+        Ok(Lanes { transport, endpoints, options, kinds: Vec::new(), calls: BTreeMap::new() })
+    }
+
+    pub(super) fn submit(&mut self, kind: Kind, ask: Ask, resumed: Option<Token>, timeout: Duration, caller: T) {
+        let lane = match &ask {
+            Ask::ScanNext { cursor } => {
+                usize::try_from(cursor.connection.0 >> CONNECTION_BITS).ok().filter(|lane| *lane < self.kinds.len()).unwrap_or(0)
+            }
+            Ask::Watch { .. } | Ask::WaitLock { .. } => self.choose(Kind::Waiting),
+            _ => self.choose(kind),
+        };
+        let (now_us, core) = (self.transport.now_us(), self.transport.core_mut(lane));
+        let call = match resumed {
+            Some(token) => core.resume(now_us, ask, token, micros(timeout)),
+            None => core.submit(now_us, ask, micros(timeout)),
+        };
+        self.calls.insert((lane, call), caller);
+    }
+
+    fn choose(&mut self, kind: Kind) -> usize {
+        let lanes = || (0..self.kinds.len()).filter(|lane| self.kinds[*lane] == kind);
+        let load = |lane: &usize| self.transport.core(*lane).calls_in_flight();
+        // Waiting calls leave room for requests for the members.
+        if let Some(lane) = lanes().find(|lane| load(lane) + usize::from(kind == Kind::Waiting) < CALLS_MAX) {
+            return lane;
+        }
+        let (least_loaded, next) = (lanes().min_by_key(load).unwrap_or(0), self.kinds.len());
+        if kind != Kind::Waiting && lanes().count() >= LANES_MAX {
+            return least_loaded;
+        }
+        if next > 0 {
+            let Ok(mut core) = new_core(&self.endpoints, &self.options) else { return least_loaded };
+            core.inherit(self.transport.core(0), ConnectionId((next as u64) << CONNECTION_BITS));
+            self.transport.add(core);
+        }
+        self.kinds.push(kind);
+        next
+    }
+
+    /// Runs for at most `wait`, and returns the calls that have finished.
+    pub(super) fn turn(&mut self, wait: Duration) -> std::io::Result<Vec<(T, Outcome)>> {
+        let mut finished = Vec::new();
+        self.transport.turn(wait, &mut |lane, _, _, (call, outcome)| {
+            finished.extend(self.calls.remove(&(lane, call)).map(|caller| (caller, outcome)))
+        })?;
+        Ok(finished)
+    }
+
+    pub(super) fn callers(&self) -> impl Iterator<Item = &T> {
+        self.calls.values()
+    }
+
+    /// A client for another thread. It knows the present members, since the endpoints may have left the cluster.
+    pub(super) fn driver(&self) -> Result<crate::Driver, ClerkError> {
+        let mut driver = crate::Driver::new(&self.endpoints, self.options.clone())?;
+        driver.transport.started = self.transport.started;
+        driver.transport.core_mut(0).inherit(self.transport.core(0), ConnectionId(1));
+        Ok(driver)
+    }
+}

@@ -1,0 +1,43 @@
+//! Hints for users of etcdctl.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ErrorKind};
+
+use crate::cli;
+
+/// A command of ours or none, a word that it does not know, and what to write instead.
+const HABITS: &[(&str, &str, &str)] = &[
+    ("get", "--prefix", "scan PREFIX"),
+    ("get", "--from-key", "scan --from KEY"),
+    ("get", "--keys-only", "scan PREFIX --keys-only"),
+    ("get", "--print-value-only", "get KEY -o raw"),
+    ("get", "--consistency", "get KEY --stale"),
+    ("scan", "--prefix", "scan PREFIX"),
+    ("watch", "--prefix", "watch PREFIX"),
+    ("watch", "--rev", "watch PREFIX --since POSITION"),
+    ("lease", "keep-alive", "lease keep ID --every TIME"),
+    ("lease", "timetolive", "lease list"),
+    ("", "elect", "lock NAME -- COMMAND"),
+    ("", "snapshot", "backup FILE"),
+    ("", "endpoint", "status"),
+    ("", "alarm", "doctor"),
+    ("", "move-leader", "transfer-leader NAME"),
+    ("", "role", "user grant NAME ROLE PREFIX"),
+    ("", "auth", "user grant NAME admin --all"),
+    ("", "check", "bench"),
+    ("", "version", "--version"),
+];
+
+/// A better message for a command line that was not understood.
+pub(crate) fn hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
+    let unknown = match error.kind() {
+        ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand)?.to_string(),
+        ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg)?.to_string(),
+        _ => return None,
+    };
+    let matches = cli::definition().ignore_errors(true).try_get_matches_from(words).ok()?;
+    let command = matches.subcommand_name().unwrap_or_default();
+    let (_, _, instead) = HABITS.iter().find(|(known, word, _)| *known == command && *word == unknown)?;
+    Some(format!("{} has no `{unknown}`; use: kvcli {instead}", if command.is_empty() { "kvcli" } else { command }))
+}

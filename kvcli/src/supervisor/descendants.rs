@@ -1,0 +1,39 @@
+//! The descendants of this process, in any process group or session.
+
+use std::collections::BTreeMap;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+struct Process {
+    id: Pid,
+    parent: Pid,
+    group: Pid,
+    is_dead: bool,
+}
+
+/// Signals all descendants outside the group `except`, parents first. Returns whether a living one got the signal.
+pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
+    let mut children: BTreeMap<Pid, Vec<Process>> = BTreeMap::new();
+    let ids = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    ids.filter_map(read).for_each(|process| children.entry(process.parent).or_default().push(process));
+    let (mut parents, mut is_any_alive) = (vec![Pid::this()], false);
+    while let Some(parent) = parents.pop() {
+        for process in children.remove(&parent).unwrap_or_default() {
+            is_any_alive |= Some(process.group) != except && kill(process.id, signal).is_ok() && !process.is_dead;
+            parents.push(process.id);
+        }
+    }
+    is_any_alive
+}
+
+/// See proc_pid_stat(5). The name in parentheses may have any bytes.
+fn read(id: i32) -> Option<Process> {
+    let stat = std::fs::read(format!("/proc/{id}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
+    let pid = |at: usize| fields.get(at)?.parse().ok().map(Pid::from_raw);
+    // A zombie child is about to be reaped, and may have left a child that this scan has missed.
+    let is_dead = fields[0] == "Z" && pid(1)? != Pid::this();
+    Some(Process { id: Pid::from_raw(id), parent: pid(1)?, group: pid(2)?, is_dead })
+}

@@ -1,0 +1,182 @@
+//! The supervisor's process.
+
+use std::ffi::{CString, OsStr, OsString};
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
+use std::os::fd::{AsFd, RawFd};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clerk::since_boot;
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::prctl;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::{Pid, close, getpgrp, setsid};
+
+use super::{NAME, Order, Report, caught_signals, descendants};
+use crate::failure::Failure;
+use crate::interrupts::Interrupts;
+
+/// The pause between rounds of SIGKILL: a process may have forked meanwhile.
+const WAIT_MIN: Duration = Duration::from_millis(5);
+/// A timeout does not advance while the machine is suspended.
+const WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// The arguments are the descriptors for the orders and the report, and the command.
+pub(crate) fn main(arguments: &[OsString]) -> Result<u8, Failure> {
+    let signals = Interrupts::of(&caught_signals())?;
+    let ended = run(arguments, &signals).map(|()| 0).map_err(Failure::Local);
+    std::mem::forget(signals); // a late signal must stay blocked
+    ended
+}
+
+fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
+    let [orders, report, program, arguments @ ..] = arguments else { bail!("only kvcli starts {NAME}") };
+    let (orders, report_pipe) = (inherited(orders, false)?, inherited(report, true)?);
+    prctl::set_name(&CString::new(NAME)?)?;
+    prctl::set_child_subreaper(true)?;
+    let mut command = Command::new(program);
+    command.args(arguments);
+    // On a terminal the command belongs to the shell's job, so prompts, pagers, Ctrl-C and Ctrl-Z work as without kvcli.
+    if File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/tty").is_err() {
+        command.process_group(0);
+    }
+    let (job, parent) = (getpgrp(), Pid::parent());
+    let report = match nodes::spawn(command) {
+        Ok(child) => {
+            let _ = setsid(); // signals for the job must neither stop nor kill the supervisor
+            let (main, grace) = (Pid::from_raw(child.id().cast_signed()), Duration::ZERO);
+            let mut supervisor = Supervisor {
+                orders: Some(orders),
+                parent,
+                job,
+                main,
+                code: None,
+                grace,
+                deadlines: None,
+                stopping_since: None,
+                has_sent_term: false,
+            };
+            supervisor.run(signals)
+        }
+        Err(error) => {
+            Report { code: if error.kind() == ErrorKind::NotFound { 127 } else { 126 }, is_late: false, error: Some(error.to_string()) }
+        }
+    };
+    let _ = serde_json::to_writer(report_pipe, &report); // kvcli may be gone
+    Ok(())
+}
+
+/// Opens an inherited pipe again, so that the command does not inherit it.
+fn inherited(number: &OsStr, is_written: bool) -> anyhow::Result<File> {
+    let number: RawFd = number.to_string_lossy().parse()?;
+    let path = format!("/proc/self/fd/{number}");
+    let file = File::options().read(!is_written).write(is_written).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path).context(path)?;
+    close(number)?;
+    Ok(file)
+}
+
+struct Supervisor {
+    /// `None`: kvcli has ended.
+    orders: Option<File>,
+    parent: Pid,
+    /// The process group of kvcli.
+    job: Pid,
+    /// The first process of the command, and its exit code.
+    main: Pid,
+    code: Option<u8>,
+    grace: Duration,
+    /// When to send SIGTERM, and SIGKILL.
+    deadlines: Option<(Duration, Duration)>,
+    stopping_since: Option<Duration>,
+    /// Many programs take a second SIGTERM as a request to abort.
+    has_sent_term: bool,
+}
+
+impl Supervisor {
+    fn run(&mut self, signals: &Interrupts) -> Report {
+        let mut is_late = false;
+        loop {
+            self.relay(signals);
+            self.take_orders();
+            let (now, (stop_at, kill_at)) = (since_boot(), self.deadlines.unwrap_or((Duration::MAX, Duration::MAX)));
+            is_late |= stop_at <= now && self.code.is_none();
+            // Without a lock, a command that ends by itself may leave a daemon.
+            if !self.reap() || self.deadlines.is_none() && self.stopping_since.is_none() && self.code.is_some_and(|code| code < 128) {
+                break;
+            }
+            if stop_at <= now || self.code.is_some() || self.orders.is_none() {
+                self.stopping_since.get_or_insert(now);
+                if !self.has_sent_term {
+                    self.signal_all(Signal::SIGTERM, None);
+                }
+            }
+            let due = self.stopping_since.map_or(stop_at, |since| since.saturating_add(self.grace).min(kill_at));
+            if due <= now && !descendants::signal(Signal::SIGKILL, None) && self.code.is_some() {
+                break; // the rest belongs to other users
+            }
+            let descriptors = self.orders.iter().map(File::as_fd).chain([signals.as_fd()]);
+            let mut descriptors: Vec<PollFd<'_>> = descriptors.map(|descriptor| PollFd::new(descriptor, PollFlags::POLLIN)).collect();
+            let wait = due.abs_diff(now).clamp(WAIT_MIN, WAIT_MAX);
+            let _ = poll(&mut descriptors, PollTimeout::try_from(wait).unwrap_or(PollTimeout::ZERO)); // the loop checks everything again
+        }
+        self.relay(signals);
+        Report { code: self.code.unwrap_or(u8::MAX), is_late, error: None }
+    }
+
+    /// `kill $PPID` in the command means kvcli.
+    fn relay(&self, signals: &Interrupts) {
+        while let Some(signal) = signals.signal() {
+            if signal != Signal::SIGCHLD && self.orders.is_some() && Pid::parent() == self.parent {
+                let _ = kill(self.parent, signal);
+            }
+        }
+    }
+
+    fn take_orders(&mut self) {
+        let mut lines = Vec::new();
+        self.orders.take_if(|pipe| !pipe.read_to_end(&mut lines).is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
+        for order in serde_json::Deserializer::from_slice(&lines).into_iter().map_while(Result::ok) {
+            match order {
+                Order::Grace(grace) => self.grace = grace,
+                Order::Deadlines { stop, kill } => self.deadlines = Some((stop, kill)),
+                Order::Signal { number, is_typed, stops } => {
+                    let Ok(signal) = Signal::try_from(number) else { continue };
+                    self.stopping_since = self.stopping_since.or(stops.then(since_boot));
+                    if stops || matches!(signal, Signal::SIGINT | Signal::SIGTERM) {
+                        self.signal_all(signal, is_typed.then_some(self.job)); // the terminal has sent it to the job
+                    } else if !is_typed && self.code.is_none() {
+                        let _ = kill(self.main, signal); // a service reloads, but its workers would die
+                    }
+                }
+            }
+        }
+    }
+
+    fn signal_all(&mut self, signal: Signal, except: Option<Pid>) {
+        self.has_sent_term |= signal == Signal::SIGTERM;
+        descendants::signal(signal, except);
+        descendants::signal(Signal::SIGCONT, except); // a stopped process handles no signal
+    }
+
+    /// Collects the children that have ended. Returns whether any is left.
+    fn reap(&mut self) -> bool {
+        loop {
+            let code = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+                Ok(WaitStatus::StillAlive) => return true,
+                Ok(WaitStatus::Exited(id, code)) if id == self.main => code,
+                Ok(WaitStatus::Signaled(id, signal, _)) if id == self.main => 128 + signal as i32,
+                Err(Errno::ECHILD) => return false,
+                Err(_) if kill(self.main, None) == Err(Errno::ESRCH) => u8::MAX.into(), // a real-time signal, which nix cannot name
+                _ => continue,
+            };
+            self.code.get_or_insert(u8::try_from(code).unwrap_or(u8::MAX));
+        }
+    }
+}
