@@ -61,7 +61,7 @@ impl Token {
         Token::digest_of(ask) == Some(self.op_digest)
     }
 
-    /// A checksum of the write: see [`Clerk::leave_session`](crate::Clerk::leave_session). `None`: it is a read.
+    /// A checksum of the write: see [`Driver::leave_session`](crate::Driver::leave_session). `None`: it is a read.
     pub fn digest_of(ask: &Ask) -> Option<u32> {
         if let Ask::Write(op) = ask { Some(op.checksum()) } else { None }
     }
