@@ -37,7 +37,7 @@ pub(crate) fn decoders(body: &[u8]) {
 pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> {
     // Later versions may add fields to greetings and replies.
     use Kind::{Hello, Invitation, PeerWelcome, Refused, Reply as ToClient, Welcome};
-    let may_grow = matches!(frame.kind, Hello | Welcome | PeerWelcome | Invitation | Refused | ToClient);
+    let may_grow = matches!(frame.kind, Hello | Welcome | PeerWelcome | Invitation | Refused | ToClient | Kind::ForwardReply);
     match frame.kind {
         Kind::Hello => wire::encode_hello(&wire::decode_hello(frame).ok()?, out),
         Kind::Welcome => wire::encode_welcome(&wire::decode_welcome(frame).ok()?.expect("the frame is no refusal"), out),
@@ -61,11 +61,16 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
             }
             wire::encode_reply(id, &reply, out);
         }
+        Kind::ForwardReply => {
+            encode_again(Frame { kind: Kind::Reply, ..frame }, &mut Vec::new())?; // it has the same body
+            wire::encode_peer(&wire::decode_peer(frame).ok()?, out);
+        }
         Kind::Raft
         | Kind::Ping
         | Kind::Pong
         | Kind::Progress
         | Kind::Moved
+        | Kind::Forward
         | Kind::SnapshotFetch
         | Kind::SnapshotChunk
         | Kind::StateDigest => {

@@ -81,7 +81,7 @@ pub(crate) struct SimArgs {
     /// Begin no further seed after this time, such as 90s or 10m [default: 30s, if the seeds have no last one]
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration, conflicts_with = "seed")]
     pub(crate) time: Option<Duration>,
-    /// What the seeds may draw: default, calm, network, disk, crash, snapshots, clients, sizes, bank, registry, caches, storm, damage or large
+    /// What the seeds may draw: default, calm, network, disk, crash, snapshots, clients, sizes, bank, registry, caches, storm, damage, large or hostile
     #[arg(long, value_name = "NAME", default_value_t)]
     pub(crate) profile: Profile,
     /// If a seed fails, search for a smaller run that violates the same rule, and print its command

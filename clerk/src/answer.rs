@@ -4,6 +4,7 @@ use raft::{Index, NodeId};
 use wire::{Change, ClaimState, LeaseStatus, LockClaim, NodeStatus, Page, User, Value, Written};
 
 use crate::core::ids::ConnectionId;
+use crate::listed::Listed;
 
 /// The result of a call that succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,18 +44,25 @@ pub enum Answer {
     /// The result of a `Leases`.
     Leases {
         /// By id.
-        leases: Vec<LeaseStatus>,
+        leases: Vec<Listed<LeaseStatus>>,
         /// Whether there are no more.
         last: bool,
     },
     /// The result of a `Users`, by name.
     Users(Vec<User>),
+    /// The result of a `WhoAmI`.
+    Caller {
+        /// `None`: this client is not a user.
+        user: Option<User>,
+        /// Whether roles are enforced. Otherwise every client may do everything.
+        enforced: bool,
+    },
     /// The result of a `WaitLock`.
     Claim(ClaimState),
     /// The result of a `Locks`.
     Locks {
         /// By name, those of a lock by token.
-        claims: Vec<LockClaim>,
+        claims: Vec<Listed<LockClaim>>,
         /// Whether there are no more.
         last: bool,
     },

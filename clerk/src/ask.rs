@@ -36,6 +36,8 @@ pub enum Ask {
     },
     /// Lists the users. Only an admin of all keys may do that.
     Users,
+    /// Asks which user this client is.
+    WhoAmI,
     /// Reads several keys at one position. Those that exist are returned, in the order of this list.
     GetMany {
         /// The keys.

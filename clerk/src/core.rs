@@ -510,6 +510,7 @@ impl Core {
             }
             (Ask::Locks { from, after }, ..) => wire::encode_request(request.0, &Request::Locks { from, after: *after }, &mut bytes),
             (Ask::Leases { after }, ..) => wire::encode_request(request.0, &Request::Leases { after: *after }, &mut bytes),
+            (Ask::WhoAmI, ..) => wire::encode_request(request.0, &Request::WhoAmI, &mut bytes),
             (Ask::Users, ..) => wire::encode_request(request.0, &Request::Users, &mut bytes),
             (Ask::PinLevel { level }, ..) => wire::encode_request(request.0, &Request::PinLevel { level: *level }, &mut bytes),
             (Ask::TransferLeader { to }, ..) => wire::encode_request(request.0, &Request::TransferLeader { to: to.clone() }, &mut bytes),

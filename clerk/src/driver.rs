@@ -13,6 +13,7 @@ use crate::blocking::block_on;
 use crate::core::{Answer, CallNumber, Core};
 use crate::error::{ClerkError, effective, local};
 use crate::keep_alive::{KeepAlive, Step, since_boot};
+use crate::listed::Listed;
 use crate::lists;
 use crate::options::{Options, new_core};
 use crate::overview::{Answers, Overview, Verdict};
@@ -50,7 +51,8 @@ impl Driver {
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>, options: Options) -> Result<Driver, ClerkError> {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
         let options = options.with_token()?;
-        let transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone()).map_err(local("making a poll"))?;
+        let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone()).map_err(local("making a poll"))?;
+        transport.excluded.clone_from(&options.excluded);
         Ok(Driver { transport, endpoints, options, finished: BTreeMap::new(), forgotten: BTreeSet::new() })
     }
 
@@ -61,12 +63,12 @@ impl Driver {
     }
 
     /// The leases that this user may see, by id.
-    pub fn leases(&mut self) -> Result<Vec<LeaseStatus>, ClerkError> {
+    pub fn leases(&mut self) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
         block_on(lists::leases(|ask| ready(self.call(ask))))
     }
 
     /// The holders and waiters of the locks with this prefix.
-    pub fn locks(&mut self, prefix: impl AsRef<[u8]>) -> Result<Vec<LockClaim>, ClerkError> {
+    pub fn locks(&mut self, prefix: impl AsRef<[u8]>) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
         block_on(lists::locks(prefix.as_ref(), |ask| ready(self.call(ask))))
     }
 

@@ -14,6 +14,7 @@ use crate::cache::Listing;
 use crate::driver::Driver;
 use crate::endpoint::parse_endpoint;
 use crate::error::{ClerkError, effective, local};
+use crate::listed::Listed;
 use crate::lists;
 use crate::options::Options;
 use crate::token::Token;
@@ -230,12 +231,12 @@ operations! {
     }
 
     /// The leases that this user may see, by id.
-    async fn leases(&self) -> Vec<LeaseStatus> {
+    async fn leases(&self) -> Vec<Listed<LeaseStatus>> {
         lists::leases(|ask| self.call(ask)).await
     }
 
     /// The holders and waiters of the locks with this prefix.
-    async fn locks(&self, prefix: impl AsRef<[u8]>) -> Vec<LockClaim> {
+    async fn locks(&self, prefix: impl AsRef<[u8]>) -> Vec<Listed<LockClaim>> {
         lists::locks(prefix.as_ref(), |ask| self.call(ask)).await
     }
 

@@ -11,6 +11,7 @@ pub mod core; // which server next, which retry is safe
 pub mod endpoint; // addresses of servers
 pub mod error; // errors of calls
 mod keep_alive; // acquires and renews a lock or lease
+mod listed; // holders of leases and claims
 mod lists; // lists that come in several replies
 pub mod namespace; // prefixes that separate users of a cluster
 pub mod overview; // the status of a whole cluster
@@ -46,6 +47,7 @@ pub use error::ClerkError;
 pub use guard::{Fence, Guard, LeaseGuard, LockGuard, LockRequest};
 pub use handle::Clerk;
 pub use keep_alive::{KeepAlive, since_boot};
+pub use listed::Listed;
 pub use namespace::Namespace;
 pub use options::{DEFAULT_TIMEOUT, Options, new_core};
 pub use overview::{Overview, Verdict};

@@ -6,11 +6,12 @@ use wire::{LeaseStatus, LockClaim};
 use crate::answer::Answer;
 use crate::ask::Ask;
 use crate::error::ClerkError;
+use crate::listed::Listed;
 
 pub(crate) async fn leases<F: Future<Output = Result<Answer, ClerkError>>>(
     mut call: impl FnMut(Ask) -> F,
-) -> Result<Vec<LeaseStatus>, ClerkError> {
-    let mut all: Vec<LeaseStatus> = Vec::new();
+) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
+    let mut all: Vec<Listed<LeaseStatus>> = Vec::new();
     loop {
         let after = all.last().map_or(0, |last| last.lease.0.get());
         let Answer::Leases { leases, last } = call(Ask::Leases { after }).await? else { unreachable!("the core answers what was asked") };
@@ -24,8 +25,8 @@ pub(crate) async fn leases<F: Future<Output = Result<Answer, ClerkError>>>(
 pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
     prefix: &[u8],
     mut call: impl FnMut(Ask) -> F,
-) -> Result<Vec<LockClaim>, ClerkError> {
-    let (mut all, mut from, mut after) = (Vec::<LockClaim>::new(), prefix.to_vec(), Index(0));
+) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
+    let (mut all, mut from, mut after) = (Vec::<Listed<LockClaim>>::new(), prefix.to_vec(), Index(0));
     loop {
         let Answer::Locks { claims, last } = call(Ask::Locks { from, after }).await? else {
             unreachable!("the core answers what was asked")

@@ -29,11 +29,21 @@ pub struct Options {
     pub token: Option<AccessToken>,
     /// A file with the token, instead of `token`. It is read again for each connection and after each denial, so the token can be rotated.
     pub token_file: Option<PathBuf>,
+    /// Addresses, `HOST:PORT` as the members announce them, that are never dialled. Other nodes forward what these would serve.
+    pub excluded: Vec<String>,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { timeout: DEFAULT_TIMEOUT, timeouts: Timeouts::default(), cluster_id: None, tls: None, token: None, token_file: None }
+        Options {
+            timeout: DEFAULT_TIMEOUT,
+            timeouts: Timeouts::default(),
+            cluster_id: None,
+            tls: None,
+            token: None,
+            token_file: None,
+            excluded: Vec::new(),
+        }
     }
 }
 

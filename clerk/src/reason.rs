@@ -84,6 +84,7 @@ impl fmt::Display for Reason {
             Reason::NotLeader(None) => write!(f, "not the leader, knows of none"),
             Reason::LeadershipLost => write!(f, "lost its leadership meanwhile"),
             Reason::Replaced => write!(f, "lost its leadership, and the request with it"),
+            Reason::Busy(BusyReason::Audit) => f.write_str("busy: its audit log cannot be written fast enough"),
             Reason::Busy(BusyReason::Other) => f.write_str("busy"),
             Reason::Busy(BusyReason::Uncommitted) => write!(f, "busy: too many bytes wait for a majority"),
             Reason::Busy(BusyReason::Waiting) => write!(f, "busy: too many requests are waiting"),

@@ -36,6 +36,8 @@ pub type OnFinished<'a> = dyn FnMut(usize, &mut Core, u64, Finished) + 'a;
 
 /// Clients, each with a core, and their sockets.
 pub struct Transport {
+    /// As in `Options`.
+    pub(crate) excluded: Vec<String>,
     clients: Vec<Client>,
     /// When to tick each core, with the number of its client. It may be too early: an unnecessary tick costs less than moving the timer with every
     /// reply.
@@ -84,6 +86,7 @@ impl Transport {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), RESOLVED)?);
         Ok(Transport {
+            excluded: Vec::new(),
             clients: cores.into_iter().map(|core| Client { core, sockets: Vec::new(), timer_us: None }).collect(),
             timers: BTreeSet::new(),
             changed: BTreeSet::new(),
@@ -231,13 +234,15 @@ impl Transport {
     fn dial(&mut self, at: usize, connection: ConnectionId, address: String) {
         let token = self.next_socket;
         self.next_socket += 1;
-        let found = self.resolver.look_up(&address, token);
+        let found = (!self.excluded.contains(&address)).then(|| self.resolver.look_up(&address, token));
         let socket =
             Socket { client: at, connection, address, stream: None, connected: false, others: Vec::new(), unsent: Vec::new(), sent_len: 0 };
         self.sockets.insert(token, socket);
         self.clients[at].sockets.push((connection, token));
-        if let Lookup::Found(addresses) = found {
-            self.connect(token, addresses, None);
+        match found {
+            None => self.lose(token, Reason::Connect("it is excluded".into())),
+            Some(Lookup::Found(addresses)) => self.connect(token, addresses, None),
+            Some(_) => {}
         }
     }
 

@@ -11,11 +11,12 @@ use wire::{LeaseId, LeaseOp, LeaseStatus, Op};
 use crate::calls;
 use crate::cli::{LeaseCommand, Mode, one_word};
 use crate::failure::{Failure, plainly};
+use crate::holder::Holder;
 use crate::interrupts::Interrupts;
 use crate::output::{self, document, say};
 use crate::settings::{Settings, clerk};
 
-const COLUMNS: [&str; 4] = ["LEASE", "TIME", "LEFT", "KEYS"];
+const COLUMNS: [&str; 7] = ["LEASE", "TIME", "LEFT", "KEYS", "USER", "HOST", "SINCE"];
 
 pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Failure> {
     match command {
@@ -101,10 +102,12 @@ fn list(settings: &Settings) -> Result<(), Failure> {
         Mode::Jsonl => shown.iter().try_for_each(|lease| document(out, lease)),
         mode => {
             let time = |ms: u64| one_word(Duration::from_millis(ms));
-            let rows =
-                shown.iter().map(|lease| [lease.lease.to_string(), time(lease.ttl_ms), time(lease.remaining_ms), lease.keys.to_string()]);
+            let rows = shown.iter().map(|lease| {
+                let [user, host, since] = lease.holder.cells();
+                [lease.lease.to_string(), time(lease.ttl_ms), time(lease.remaining_ms), lease.keys.to_string(), user, host, since]
+            });
             if mode == Mode::Table {
-                let rows: Vec<[String; 4]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
+                let rows: Vec<[String; 7]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
                 return write!(out, "{}", table(&rows));
             }
             rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
@@ -124,12 +127,14 @@ struct Listed {
     ttl_ms: u64,
     remaining_ms: u64,
     keys: u64,
+    #[serde(flatten)]
+    holder: Holder,
 }
 
 impl Listed {
-    fn new(status: &LeaseStatus) -> Listed {
-        let LeaseStatus { lease, ttl_ms, remaining_ms, key_count } = *status;
-        Listed { lease: lease.0.get(), ttl_ms, remaining_ms, keys: key_count }
+    fn new(status: &clerk::Listed<LeaseStatus>) -> Listed {
+        let LeaseStatus { lease, ttl_ms, remaining_ms, key_count } = status.item;
+        Listed { lease: lease.0.get(), ttl_ms, remaining_ms, keys: key_count, holder: Holder::of(status) }
     }
 }
 

@@ -12,6 +12,7 @@ mod escape; // escapes bytes for a terminal
 mod exit; // exit codes
 mod failure; // errors and their texts
 mod habits; // hints for commands of other tools
+mod holder; // who holds a lease or a claim
 mod interrupts; // Ctrl-C and other signals
 mod json; // the JSON output for scripts
 mod leases; // `kvcli lease`

@@ -14,13 +14,14 @@ use text::table;
 use crate::cli::{LockArgs, Mode, one_word};
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
+use crate::holder;
 use crate::interrupts::{Interrupts, ending_signals};
 use crate::json;
 use crate::output::{self, document, say};
 use crate::settings::{Settings, clerk};
 use crate::supervisor::{Order, Supervised, caught_signals};
 
-const COLUMNS: [&str; 5] = ["LOCK", "TOKEN", "STATE", "KIND", "LEFT"];
+const COLUMNS: [&str; 9] = ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
 
 /// The fractions of a lock's TTL that are left when its command gets SIGTERM, and then SIGKILL, because the lock cannot be renewed.
 const TERM_LEFT: f64 = 0.4;
@@ -193,7 +194,8 @@ fn lost(args: &LockArgs) -> Failure {
 fn taken(clerk: &mut Driver, name: &[u8], args: &LockArgs) -> Failure {
     let claims = clerk.locks(name).unwrap_or_default();
     let holders = claims.iter().filter(|claim| claim.held && claim.name == name);
-    let holders: Vec<String> = holders.map(|claim| format!("token {}, {} left", claim.token.0, left(claim))).collect();
+    let holders: Vec<String> =
+        holders.map(|claim| format!("token {}, {} left{}", claim.token.0, left(claim), holder::Holder::of(claim).in_words())).collect();
     let holders = if holders.is_empty() { String::new() } else { format!(": {}", holders.join("; ")) };
     Failure::No(format!("the lock {} is held by others{holders}", shown(args.name.as_ref())))
 }
@@ -212,7 +214,7 @@ fn shown_time(time: Duration) -> String {
 
 fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(plainly)?;
-    claims.iter_mut().for_each(|claim| drop(claim.name.drain(..settings.namespace.prefix().len())));
+    claims.iter_mut().for_each(|claim| drop(claim.item.name.drain(..settings.namespace.prefix().len())));
     let shown: Vec<Listed<'_>> = claims.iter().map(Listed::new).collect();
     say(|out| match settings.mode {
         Mode::Json => document(out, &shown),
@@ -225,10 +227,21 @@ fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Fa
                     (_, false) => "waiting",
                 };
                 let kind = if claim.shared { "shared" } else { "exclusive" };
-                [escape(&claim.name), claim.token.0.to_string(), state.into(), kind.into(), left(claim)]
+                let [user, host, since] = holder::Holder::of(claim).cells();
+                [
+                    escape(&claim.name),
+                    claim.token.0.to_string(),
+                    state.into(),
+                    kind.into(),
+                    left(claim),
+                    claim.lease.lease.to_string(),
+                    user,
+                    host,
+                    since,
+                ]
             });
             if mode == Mode::Table {
-                let rows: Vec<[String; 5]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
+                let rows: Vec<[String; 9]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
                 return write!(out, "{}", table(&rows));
             }
             rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
@@ -250,12 +263,24 @@ struct Listed<'a> {
     shared: bool,
     cache: bool,
     remaining_ms: u64,
+    lease: u64,
+    #[serde(flatten)]
+    holder: holder::Holder,
 }
 
 impl Listed<'_> {
-    fn new(claim: &LockClaim) -> Listed<'_> {
-        let LockClaim { name, token, shared, held, cache, lease } = claim;
+    fn new(claim: &clerk::Listed<LockClaim>) -> Listed<'_> {
+        let LockClaim { name, token, shared, held, cache, lease } = &claim.item;
         let name = json::Pair::new(name, None);
-        Listed { name, token: token.0, held: *held, shared: *shared, cache: *cache, remaining_ms: lease.remaining_ms }
+        Listed {
+            name,
+            token: token.0,
+            held: *held,
+            shared: *shared,
+            cache: *cache,
+            remaining_ms: lease.remaining_ms,
+            lease: lease.lease.0.get(),
+            holder: holder::Holder::of(claim),
+        }
     }
 }

@@ -28,43 +28,99 @@ const COLUMNS: [&str; 3] = ["USER", "TOKEN", "ROLES"];
 
 pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failure> {
     match command {
-        UserCommand::List => list(settings),
+        UserCommand::List => show(&users(settings)?, settings),
         UserCommand::Add { name } => change(UserOp::Add { name: &name }, "add", settings),
-        UserCommand::Remove { name } => change(UserOp::Remove { name: &name }, "remove", settings),
+        UserCommand::Whoami => whoami(settings),
+        UserCommand::Remove { name, revoke_leases: false } => change(UserOp::Remove { name: &name }, "remove", settings),
+        UserCommand::Remove { name, revoke_leases: true } => remove_with_leases(&name, settings),
+        UserCommand::RevokeTokens { name } => change(UserOp::RevokeTokens { name: &name }, "revoke-tokens", settings),
         UserCommand::Grant(args) => {
             change(UserOp::Grant { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "grant", settings)
         }
         UserCommand::Revoke(args) => {
             change(UserOp::Revoke { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "revoke", settings)
         }
-        UserCommand::Token { name, file } => {
-            let mut random = [0; 32];
-            getrandom::fill(&mut random).map_err(|error| Failure::Local(anyhow::anyhow!("the system has no random bytes: {error}")))?;
-            let token = HEXLOWER.encode(&random);
-            // First the file: once the old token is replaced, the new one must not be lost.
-            let write = |path: &Path| {
-                write_beside(path, &token).with_context(|| format!("cannot write {}; the token is unchanged", path.display()))
-            };
-            let written = file.as_deref().map(write).transpose().map_err(Failure::Local)?;
-            let position = make(UserOp::SetToken { name: &name, token: AccessToken(token.clone()).hash() }, "token", settings)?;
-            if let Some((mut written, path)) = written.zip(file) {
-                written.disable_cleanup(true);
-                let kept = format!("cannot replace {}; the new token is in {}", path.display(), written.path().display());
-                return written.persist(path).map(drop).context(kept).map_err(Failure::Local);
+        UserCommand::Token { name, file, replace } => new_token(&name, file.as_deref(), replace, settings),
+    }
+}
+
+fn new_token(name: &str, file: Option<&Path>, replace: bool, settings: &Settings) -> Result<(), Failure> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| Failure::Local(anyhow::anyhow!("the system has no random bytes: {error}")))?;
+    let token = HEXLOWER.encode(&random);
+    let hash = AccessToken(token.clone()).hash();
+    // First the file: once the cluster has the new token, it must not be lost.
+    let write =
+        |path: &Path| write_beside(path, &token).with_context(|| format!("cannot write {}; the token is unchanged", path.display()));
+    let mut written = file.map(write).transpose().map_err(Failure::Local)?;
+    let set = || make(UserOp::SetToken { name, token: hash }, "token", settings);
+    let made = match (!replace).then(|| make(UserOp::AddToken { name, token: hash }, "token", settings)) {
+        Some(Err(Failure::Clerk { error: ClerkError::Rejected { reason: wire::RejectedReason::Level }, .. })) => {
+            if users(settings)?.iter().any(|user| user.name == name && !user.tokens.is_empty()) {
+                return Err(Failure::No("below level 4 a user has only one token: add --replace, or upgrade all members first".to_owned()));
             }
-            say(|out| match settings.mode {
-                Mode::Json | Mode::Jsonl => document(out, &Token { token, position }),
-                _ => writeln!(out, "{token}"),
-            })
+            set()
         }
+        added => added.unwrap_or_else(set),
+    };
+    let is_unknown = matches!(
+        &made,
+        Err(Failure::Clerk { error: ClerkError::Unknown { .. }, .. } | Failure::Interrupted { error: ClerkError::Unknown { .. }, .. })
+    );
+    written.iter_mut().for_each(|written| written.disable_cleanup(made.is_ok() || is_unknown));
+    match &written {
+        Some(written) if is_unknown => {
+            let kept = written.path().display();
+            eprintln!("kvcli: the new token is kept in {kept}. See whether it is valid: kvcli --token-file {kept} user whoami");
+        }
+        None if is_unknown => say(|out| writeln!(out, "{token}"))?,
+        _ => {}
+    }
+    let position = made?;
+    if let Some((written, path)) = written.zip(file) {
+        let kept = format!("cannot replace {}; the new token is in {}", path.display(), written.path().display());
+        return written.persist(path).map(drop).context(kept).map_err(Failure::Local);
+    }
+    say(|out| match settings.mode {
+        Mode::Json | Mode::Jsonl => document(out, &Token { token, position }),
+        _ => writeln!(out, "{token}"),
+    })
+}
+
+fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
+    let exists = users(settings)?.iter().any(|user| user.name == name);
+    if exists {
+        change(UserOp::Remove { name }, "remove", settings)?;
+    }
+    let mut clerk = clerk(settings)?;
+    let leases: Vec<_> = clerk.leases().map_err(plainly)?.into_iter().filter(|lease| lease.user.as_deref() == Some(name)).collect();
+    if leases.is_empty() && !exists {
+        return Err(Failure::No(format!("no such user, and no lease of it: {}. kvcli lease list shows all", escape(name.as_bytes()))));
+    }
+    let again = |_: &clerk::Token| format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()));
+    leases.iter().try_for_each(|held| {
+        calls::run(&mut clerk, Op::Lease(wire::LeaseOp::Revoke { lease: held.lease }).into(), settings, again).map(drop)
+    })
+}
+
+fn whoami(settings: &Settings) -> Result<(), Failure> {
+    let mut clerk = clerk(settings)?;
+    match calls::run(&mut clerk, Ask::WhoAmI, settings, |_| String::new())? {
+        Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => say(|out| document(out, &Listed::new(&user))),
+        Answer::Caller { user: Some(user), .. } => show(&[user], settings),
+        Answer::Caller { enforced: false, .. } => {
+            Err(Failure::No("not a user. There is no admin yet, so every client may do everything".to_owned()))
+        }
+        _ => Err(Failure::No("not a user: set --token-file, or --tls with a certificate whose common name is that of a user".to_owned())),
     }
 }
 
 /// A file that can replace `path` atomically: another program may read it.
 fn write_beside(path: &Path, secret: &str) -> std::io::Result<NamedTempFile> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = NamedTempFile::new_in(dir)?; // only its owner can read it
+    let mut file = NamedTempFile::with_prefix_in("token.new.", dir)?; // only its owner can read it
     writeln!(file, "{secret}")?;
+    file.as_file().sync_all()?;
     Ok(file)
 }
 
@@ -113,15 +169,20 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
         UserError::Exists => format!("user {shown} already exists"),
         UserError::NotGranted => format!("{shown} does not have this role: {what}"),
         UserError::LastAdmin => format!("{shown} is the last admin of all keys. First make another one: kvcli user grant NAME admin --all"),
+        UserError::TooManyTokens => format!("{shown} has too many tokens. First end the older ones: kvcli user revoke-tokens {shown}"),
         UserError::TooMany => "too many users and roles: remove some first".to_owned(),
     }))
 }
 
-fn list(settings: &Settings) -> Result<(), Failure> {
+fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
     let mut clerk = clerk(settings)?;
     let Answer::Users(users) = calls::run(&mut clerk, Ask::Users, settings, |_| String::new())? else {
         return Err(plainly(ClerkError::NotDone { endpoints: Vec::new() }));
     };
+    Ok(users)
+}
+
+fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {
     let shown: Vec<Listed<'_>> = users.iter().map(Listed::new).collect();
     say(|out| match settings.mode {
         Mode::Json => document(out, &shown),
@@ -129,7 +190,12 @@ fn list(settings: &Settings) -> Result<(), Failure> {
         mode => {
             let row = |user: &User| {
                 let roles: Vec<String> = user.grants.iter().map(described).collect();
-                [escape(user.name.as_bytes()), if user.token.is_some() { "yes" } else { "no" }.to_owned(), roles.join(", ")]
+                let tokens = match user.tokens.len() {
+                    0 => "no".to_owned(),
+                    1 => "yes".to_owned(),
+                    count => count.to_string(),
+                };
+                [escape(user.name.as_bytes()), tokens, roles.join(", ")]
             };
             if mode == Mode::Table {
                 let rows: Vec<[String; 3]> = std::iter::once(COLUMNS.map(String::from)).chain(users.iter().map(row)).collect();
@@ -161,6 +227,7 @@ struct Token {
 struct Listed<'a> {
     name: &'a str,
     token: bool,
+    tokens: usize,
     roles: Vec<ListedRole<'a>>,
 }
 
@@ -179,6 +246,11 @@ impl<'a> Listed<'a> {
             let (prefix, prefix_b64) = text_or_base64(&grant.prefix);
             ListedRole { role: grant.role.name(), prefix, prefix_b64 }
         };
-        Listed { name: &user.name, token: user.token.is_some(), roles: user.grants.iter().map(role).collect() }
+        Listed {
+            name: &user.name,
+            token: !user.tokens.is_empty(),
+            tokens: user.tokens.len(),
+            roles: user.grants.iter().map(role).collect(),
+        }
     }
 }

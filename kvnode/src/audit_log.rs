@@ -1,13 +1,15 @@
 //! `--audit-log`: a JSON line for each record of `requests/audit.rs`.
 //!
-//! A thread writes the file, because the node must not wait for a slow or a full disk. Lines wait in memory until the disk takes them. If too many wait,
-//! further ones are dropped, and a line says how many. A process that is killed may lose the lines of its last milliseconds: so the file also says when the
+//! A thread writes the file, because the node must not wait for a slow or a full disk. Lines wait in memory until the disk takes them. None is dropped: while
+//! too many wait, the node takes no more writes. A process that is killed may lose the lines of its last milliseconds: so the file also says when the
 //! node starts and stops, and a start without a stop before it shows where lines may be missing.
 
+use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
@@ -16,10 +18,11 @@ use serde::Serialize;
 use text::text_or_base64;
 
 use crate::exit::{Exit, Failure, OrExit};
-use crate::requests::audit::AuditRecord;
+use crate::requests::audit::{AuditRecord, Operation};
+use crate::requests::shares::Hold;
 
-/// Lines that wait for the disk, in bytes: those of some ten thousand changes.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+/// A line that has waited for this long is a finding.
+const STALLED: Duration = Duration::from_secs(2);
 /// Pause after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long a stop waits for the disk.
@@ -28,21 +31,23 @@ const STOP_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct AuditLog {
     shared: Arc<Shared>,
     writer: JoinHandle<()>,
-    /// Lines dropped since the start.
-    pub(crate) lost: u64,
+    /// Bytes given to the thread since the start.
+    added_len: usize,
+    /// For each record that is not written yet: where it ends, since when it waits, and its room.
+    unwritten: VecDeque<(usize, Instant, Hold)>,
 }
 
 #[derive(Default)]
 struct Shared {
     waiting: Mutex<Waiting>,
     changed: Condvar,
+    /// Bytes in the file since the start.
+    written_len: AtomicUsize,
 }
 
 #[derive(Default)]
 struct Waiting {
     lines: Vec<u8>,
-    /// Lines dropped since the last one in `lines`.
-    lost: u64,
     reopen: bool,
     ends: bool,
 }
@@ -52,8 +57,6 @@ struct Line<'a> {
     time: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     event: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lines: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -76,20 +79,20 @@ impl<'a> Line<'a> {
     /// Something that concerns the file itself.
     fn event(event: &'static str) -> Line<'a> {
         let time = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
-        let (lines, user, from, op, key, key_b64, what, position, outcome) = Default::default();
-        Line { time, event: Some(event), lines, user, from, op, key, key_b64, what, position, outcome }
+        let (user, from, op, key, key_b64, what, position, outcome) = Default::default();
+        Line { time, event: Some(event), user, from, op, key, key_b64, what, position, outcome }
     }
 
-    fn of(record: &'a AuditRecord) -> Line<'a> {
-        let (key, key_b64) = record.operation.key.as_deref().map_or((None, None), text_or_base64);
+    fn of(record: &'a AuditRecord, operation: &'a Operation) -> Line<'a> {
+        let (key, key_b64) = operation.key.as_deref().map_or((None, None), text_or_base64);
         Line {
             event: None,
-            user: record.author.user.as_deref(),
-            from: Some(record.author.from.to_string()),
-            op: Some(record.operation.name),
+            user: record.user.as_deref(),
+            from: Some(record.from.clone()),
+            op: Some(operation.name),
             key,
             key_b64,
-            what: record.operation.what.as_deref(),
+            what: operation.what.as_deref(),
             position: record.position.map(|position| position.0),
             outcome: Some(record.outcome),
             ..Line::event("")
@@ -111,27 +114,32 @@ impl AuditLog {
         let writer = Writer { path: path.to_owned(), file, shared: Arc::clone(&shared) };
         let thread = std::thread::Builder::new().name("audit".to_owned()).stack_size(256 << 10);
         let writer = thread.spawn(move || writer.run()).or_exit(Exit::Io, || "cannot start a thread")?;
-        let mut log = AuditLog { shared, writer, lost: 0 };
+        let mut log = AuditLog { shared, writer, added_len: 0, unwritten: VecDeque::new() };
         log.add_line(&Line::event("started"));
         Ok(log)
     }
 
-    pub(crate) fn add(&mut self, record: &AuditRecord) {
-        self.add_line(&Line::of(record));
+    pub(crate) fn add(&mut self, record: AuditRecord) {
+        record.operations.iter().for_each(|operation| self.add_line(&Line::of(&record, operation)));
+        self.unwritten.push_back((self.added_len, Instant::now(), record.room));
+    }
+
+    /// Frees the room of the records that are written. Returns whether the others have waited for too long.
+    pub(crate) fn release_written(&mut self, now: Instant) -> bool {
+        let written_len = self.shared.written_len.load(Ordering::Relaxed);
+        while self.unwritten.pop_front_if(|(end, ..)| *end <= written_len).is_some() {}
+        self.unwritten.front().is_some_and(|(_, since, _)| now.duration_since(*since) >= STALLED)
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.added_len - self.shared.written_len.load(Ordering::Relaxed)
     }
 
     fn add_line(&mut self, line: &Line<'_>) {
-        let mut waiting = self.shared.lock();
-        if waiting.lines.len() >= WAITING_BYTES_MAX {
-            waiting.lost += 1;
-            self.lost += 1;
-            return;
-        }
-        let lost = std::mem::take(&mut waiting.lost);
-        if lost > 0 {
-            Line { lines: Some(lost), ..Line::event("lost") }.write(&mut waiting.lines);
-        }
-        line.write(&mut waiting.lines);
+        let lines = &mut self.shared.lock().lines;
+        let before = lines.len();
+        line.write(lines);
+        self.added_len += lines.len() - before;
         self.shared.changed.notify_one();
     }
 
@@ -150,7 +158,7 @@ impl AuditLog {
         while !self.writer.is_finished() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let left = self.shared.lock().lines.len();
+        let left = self.waiting_bytes();
         if !self.writer.is_finished() {
             tracing::error!("--audit-log: the file cannot be written, and at least {left} bytes of them are lost");
         }
@@ -176,19 +184,24 @@ impl Writer {
             while waiting.lines.is_empty() && !waiting.reopen && !waiting.ends {
                 waiting = self.shared.changed.wait(waiting).unwrap_or_else(PoisonError::into_inner);
             }
-            let (lines, reopens, ends) = (std::mem::take(&mut waiting.lines), std::mem::take(&mut waiting.reopen), waiting.ends);
+            let (lines, ends) = (std::mem::take(&mut waiting.lines), waiting.ends);
             drop(waiting);
             self.write(&lines);
-            if reopens {
-                match open(&self.path) {
-                    Ok(file) => self.file = file,
-                    Err(error) => {
-                        tracing::error!("--audit-log {}: cannot open it again: {error}. The old file stays in use", self.path.display())
-                    }
-                }
-            }
+            self.shared.written_len.fetch_add(lines.len(), Ordering::Relaxed);
+            self.reopen_if_asked();
             if ends && lines.is_empty() {
                 return;
+            }
+        }
+    }
+
+    fn reopen_if_asked(&mut self) {
+        if std::mem::take(&mut self.shared.lock().reopen) {
+            match open(&self.path) {
+                Ok(file) => self.file = file,
+                Err(error) => {
+                    tracing::error!("--audit-log {}: cannot open it again: {error}. The old file stays in use", self.path.display())
+                }
             }
         }
     }
@@ -205,6 +218,7 @@ impl Writer {
                         tracing::error!("--audit-log {}: {error}. Its lines wait in memory", self.path.display());
                     }
                     std::thread::sleep(RETRY);
+                    self.reopen_if_asked(); // the operator may have moved the file to make room
                 }
             }
         }
@@ -234,12 +248,18 @@ fn open(path: &Path) -> io::Result<File> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::audit::{Author, Operation};
+    use crate::requests::request_id::RequestId;
 
     fn record(key: &[u8]) -> AuditRecord {
-        let author = Author { user: None, from: "10.0.0.7:5000".parse().unwrap() };
         let operation = Operation { name: "put", key: Some(key.to_vec()), what: None };
-        AuditRecord { author, operation, position: Some(raft::Index(7)), outcome: "done" }
+        AuditRecord {
+            user: None,
+            from: "10.0.0.7:5000".to_owned(),
+            operations: vec![operation],
+            room: RequestId::of(1).hold,
+            position: Some(raft::Index(7)),
+            outcome: "done",
+        }
     }
 
     /// The lines without their time.
@@ -254,8 +274,8 @@ mod tests {
         let path = dir.path().join("audit");
         std::fs::write(&path, "{\"time").unwrap();
         let mut log = AuditLog::open(&path).unwrap_or_else(|failure| panic!("{failure}"));
-        log.add(&record(b"k"));
-        log.add(&record(b"\xff"));
+        log.add(record(b"k"));
+        log.add(record(b"\xff"));
         log.finish();
         let of = |key: &str| format!("\"from\":\"10.0.0.7:5000\",\"op\":\"put\",{key},\"position\":7,\"outcome\":\"done\"}}");
         let expected = ["{\"time", "\"event\":\"started\"}", &of("\"key\":\"k\""), &of("\"key_b64\":\"/w==\""), "\"event\":\"stopped\"}"];
@@ -264,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_takes_nothing_delays_nobody_and_the_missing_lines_are_counted() {
+    fn a_disk_that_takes_nothing_is_reported_and_loses_no_line() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit");
         let shared = Arc::new(Shared::default());
@@ -274,21 +294,15 @@ mod tests {
             wait_for_disk.recv().unwrap();
             writer.run();
         });
-        let mut log = AuditLog { shared: Arc::clone(&shared), writer, lost: 0 };
-        let long = record(&vec![b'k'; 64 << 10]);
-        while log.lost < 3 {
-            log.add(&long);
-        }
+        let mut log = AuditLog { shared: Arc::clone(&shared), writer, added_len: 0, unwritten: VecDeque::new() };
+        (0..100).for_each(|_| log.add(record(&vec![b'k'; 64 << 10])));
+        assert!(log.release_written(Instant::now() + STALLED));
+        assert_eq!(log.unwritten.len(), 100);
         disk_works.send(()).unwrap();
-        while !shared.lock().lines.is_empty() {
+        while log.release_written(Instant::now() + STALLED) {
             std::thread::yield_now();
         }
-        log.add(&record(b"k"));
+        assert_eq!(lines(&path).len(), 100);
         log.finish();
-        let told: u64 = lines(&path)
-            .iter()
-            .filter_map(|line| line.strip_prefix("\"event\":\"lost\",\"lines\":")?.trim_end_matches('}').parse::<u64>().ok())
-            .sum();
-        assert_eq!(told, 3);
     }
 }

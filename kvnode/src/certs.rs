@@ -1,4 +1,4 @@
-//! `kvnode certs`: a CA for one cluster, and the certificates that it signs. Everything about the CA follows from its key, so only that is read again.
+//! `kvnode certs`: a CA for one cluster, and the certificates that it signs. The CA may also come from another tool.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -8,6 +8,7 @@ use std::path::Path;
 use flags::{CertsArgs, CertsCommand, Cluster};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    PublicKeyData as _,
 };
 use time::{Duration, OffsetDateTime};
 
@@ -88,7 +89,7 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
     let dir = &args.certs_dir;
     let ca_key = dir.join("ca.key");
     let ca_key = match std::fs::read_to_string(&ca_key) {
-        Ok(pem) => KeyPair::from_pem(&pem).or_exit(Exit::Config, || format!("{} is not a key", ca_key.display()))?,
+        Ok(pem) => parse_key(&ca_key, &pem)?,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(missing_key(dir));
         }
@@ -97,6 +98,9 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
     let hosts = names.join(", ");
     let mut params = CertificateParams::new(names).or_exit(Exit::Usage, || format!("no certificate can name {hosts}"))?;
     params.distinguished_name.push(DnType::CommonName, name);
+    if purposes.contains(&ExtendedKeyUsagePurpose::ServerAuth) {
+        params.distinguished_name.push(DnType::OrganizationalUnitName, tls::NODE_UNIT);
+    }
     // By default the serial number is derived from the key, and browsers refuse two certificates with the same number.
     let number = getrandom::u64().map_err(|error| Exit::Io.with_message(format!("the system has no random bytes: {error}")))?;
     params.serial_number = Some(number.into());
@@ -108,14 +112,36 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
     let ca_path = dir.join("ca.crt");
     let cas = std::fs::read_to_string(&ca_path).or_exit(Exit::Io, || format!("cannot read {}", ca_path.display()))?;
     let until = params.not_after.date();
-    let issuer = Issuer::new(ca(&ca_key), ca_key);
-    let certificate = params.signed_by(&key, &issuer).or_exit(Exit::Internal, || "cannot sign the certificate")?.pem();
+    let certificate = issue(&params, &key, &ca_path, ca_key)?;
     replace(&dir.join(format!("{file}.crt")), &certificate, 0o644)?;
     let all = dir.join(format!("{file}.pem"));
     replace(&all, &format!("{certificate}{}{cas}", key.serialize_pem()), 0o600)?;
     let (all, hosts) = (all.display(), if hosts.is_empty() { name } else { &hosts });
     say(format_args!("{all} is for {hosts}, until {until}. It has a key, so keep it secret:"));
     Ok(all.to_string())
+}
+
+/// Returns the certificate in PEM. Its issuer is the CA in the file `cas` that has this key.
+fn issue(params: &CertificateParams, key: &KeyPair, cas: &Path, ca_key: KeyPair) -> Result<String, Failure> {
+    let unusable = |why: &str| Exit::Config.with_message(format!("{}: {why}", cas.display()));
+    let all = tls::certificates(cas).map_err(|error| Exit::Config.with_message(error))?;
+    let mut parsed = all.iter().filter_map(|der| Some((der, tls::Certificate::parse(der)?)));
+    let found = parsed.find(|(_, ca)| ca.public_key() == ca_key.subject_public_key_info());
+    let (der, ca) = found.ok_or_else(|| unusable("none of its certificates belongs to ca.key. Put a CA and its own key there"))?;
+    let signed = Issuer::from_ca_cert_der(der, ca_key).and_then(|issuer| params.signed_by(key, &issuer)).ok();
+    let valid = signed.filter(|signed| tls::Certificate::parse(signed.der()).is_some_and(|signed| signed.names_issuer(&ca)));
+    valid
+        .map(|signed| signed.pem())
+        .ok_or_else(|| unusable("the name of this CA has a form that cannot be copied. Sign with the tool that has made it"))
+}
+
+fn parse_key(path: &Path, pem: &str) -> Result<KeyPair, Failure> {
+    KeyPair::from_pem(pem).map_err(|_| {
+        Exit::Config.with_message(format!(
+            "{} is not a key that can be used: it must be of P-256, P-384, Ed25519 or RSA, in PKCS #8 and without a passphrase. Convert it: openssl pkey -in FILE -out NEW",
+            path.display()
+        ))
+    })
 }
 
 fn missing_key(dir: &Path) -> Failure {
@@ -153,11 +179,7 @@ fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             let pem = std::fs::read_to_string(path).or_exit(Exit::Io, || format!("cannot read {}", path.display()))?;
-            Ok((
-                KeyPair::from_pem(&pem)
-                    .or_exit(Exit::Config, || format!("{} is not a key; delete it if it is not needed", path.display()))?,
-                false,
-            ))
+            Ok((parse_key(path, &pem)?, false))
         }
         Err(error) => Err(cannot(error)),
     }

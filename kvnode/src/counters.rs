@@ -177,6 +177,7 @@ impl Outcome {
             | Reply::Transferred { .. }
             | Reply::Changes { .. }
             | Reply::Leases { .. }
+            | Reply::Caller { .. }
             | Reply::Claim { .. }
             | Reply::Locks { .. }
             | Reply::Users { .. } => Outcome::Done,

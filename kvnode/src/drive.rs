@@ -6,6 +6,7 @@ mod tests;
 
 use data::{SaveStatus, StoreError};
 use raft::{Index, Message, ReadId, Ready};
+use wire::Reply;
 use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
@@ -13,6 +14,8 @@ use crate::event::Event;
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
+use crate::requests::pending::reply_work;
+use crate::requests::request_id::RequestId;
 use crate::state::Applied;
 
 impl Node {
@@ -37,6 +40,7 @@ impl Node {
     pub fn drive(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         let ready = self.take_ready()?;
         self.send_appends(&ready, outbox)?;
+        self.requests.forwarding.send(outbox);
         let sync_us = self.save(&ready, outbox)?;
         self.send_promises(&ready, outbox);
         self.apply_committed(outbox)?;
@@ -136,9 +140,13 @@ impl Node {
         let first = self.state.last_applied().index.next();
         for index in (first.0..=self.apply_until.0).map(Index) {
             let entry = self.replica.store.entry(index)?;
+            let data_bytes = self.state.keyspace.data_bytes();
             let Some(applied) = self.state.apply(index, entry)? else { return Ok(()) };
             TooOld::check(&self.state.level, self.replica.config.level_max)?;
             outbox.applied(&self.state, entry, &applied);
+            if let Some(max) = self.replica.config.max_data_bytes {
+                self.requests.count_growth(index, [data_bytes, self.state.keyspace.data_bytes()], max);
+            }
             self.requests.applied(&applied, entry);
             self.applied(&applied);
         }
@@ -177,23 +185,33 @@ impl Node {
     /// Answers clients. The clock stands still during a pass, so the latencies that are counted include `sync_us`.
     fn send_replies(&mut self, sync_us: u64, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.state.check_memory()?;
+        self.end_denied_reads();
         let claims = self.state.keyspace.locks.take_changed();
         self.claims_changed(&claims);
         self.requests.serve_watches(&self.state.keyspace.history, &claims, self.state.last_applied().index, self.replica.clock.now_us);
         let now_us = self.replica.clock.now_us + sync_us;
         for record in self.requests.audit.take() {
-            outbox.audited(&record);
+            outbox.audited(record);
         }
         for (request, reply) in self.requests.take_replies() {
-            self.counters.replied(&request, &reply, now_us);
-            outbox.reply(request.client, request.request_id, &reply);
+            self.send_reply(&request, reply, now_us, outbox);
         }
         while let Some((request, reply)) = self.next_answer(|client| outbox.room(client)) {
             self.state.check_memory()?;
-            self.counters.replied(&request, &reply, now_us);
-            outbox.reply(request.client, request.request_id, &reply);
+            self.send_reply(&request, reply, now_us, outbox);
         }
         Ok(())
+    }
+
+    fn send_reply(&mut self, request: &RequestId, reply: Reply, now_us: u64, outbox: &mut impl Outbox) {
+        self.requests.shares.charge(request.account(), reply_work(&reply));
+        match request.caller.via {
+            Some(follower) => outbox.send_auxiliary(follower, &PeerFrame::ForwardReply { id: request.request_id, reply }),
+            None => {
+                self.counters.replied(request, &reply, now_us);
+                outbox.reply(request.client, request.request_id, &reply);
+            }
+        }
     }
 
     fn applied(&mut self, applied: &Applied) {

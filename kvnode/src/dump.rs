@@ -167,7 +167,8 @@ impl<W: Write> Printer<W> {
                     }
                 }
             }
-            image::Record::Session(session) => {
+            image::Record::Horizon(of) => self.line(format!("    horizon {} of {}", of.horizon, bytes(of.user.as_bytes()))),
+            image::Record::Session(_, session) => {
                 let numbers: Vec<String> = session.replies.iter().map(|(seq, _)| seq.to_string()).collect();
                 let (active, ms, first) = (session.last_active_index, session.last_active_ms, session.first_unanswered);
                 let kept = if numbers.is_empty() { "no reply kept".to_owned() } else { format!("replies kept: {}", numbers.join(" ")) };
@@ -259,6 +260,11 @@ fn command(command: &Command<'_>) -> String {
             let op = operation(op);
             format!("{op} session {:032x} seq {} born {}", call.session.0, call.seq, call.birth_index)
         }
+        Command::WriteBy { author, call, op } => {
+            format!("{} by {:?} {}", self::command(&Command::Write { call: *call, op: *op }), author.user, author.host)
+                .trim_end()
+                .to_owned()
+        }
         Command::Announce(announce) => format!(
             "announce {} disk {} clients at {} peers at {} level {} start {}",
             announce.node,
@@ -305,6 +311,8 @@ fn operation(op: &Op<'_>) -> String {
                 UserOp::Remove { .. } => "remove".to_owned(),
                 UserOp::Grant { role, prefix, .. } => format!("grant {}", self::role(*role, prefix)),
                 UserOp::Revoke { role, prefix, .. } => format!("revoke {}", self::role(*role, prefix)),
+                UserOp::AddToken { .. } => "one more token".to_owned(),
+                UserOp::RevokeTokens { .. } => "revoke older tokens".to_owned(),
                 UserOp::SetToken { .. } => "new token".to_owned(),
             };
             format!("user {}: {what}", bytes(op.name().as_bytes()))

@@ -21,7 +21,7 @@ const TOKEN_LEN_MIN: usize = 32;
 pub(crate) fn keep(dir: &Path, file: &Path) -> Result<(), Failure> {
     let token = read_or_make(file)?;
     let path = dir.join(FILE);
-    let written = File::create(&path).and_then(|mut kept| {
+    let written = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path).and_then(|mut kept| {
         kept.write_all(HEXLOWER.encode(&token.hash().0).as_bytes())?;
         kept.sync_all()
     });

@@ -2,8 +2,27 @@
 
 use wire::limits::{SESSIONS_MAX, SNAPSHOT_CHUNK_LEN_MAX};
 
-/// Pending writes and reads. Above it, new ones are answered *busy*. Each needs some 100 bytes, and reads also their keys.
+/// Pending writes and reads. Above it, new ones are answered *busy*. This and the other limits of a `Resource` are divided among the users.
 pub const WAITING_MAX: usize = 65_536;
+
+/// Claims of caches that a user may have, unless it is an admin. A write looks at all that conflict with it.
+pub const USER_CACHES_MAX: usize = 4_096;
+
+/// Requests that a follower has forwarded, and their memory in bytes. They fit into the output buffer of a link.
+pub(crate) const FORWARDED_MAX: usize = 32_768;
+pub(crate) const FORWARDED_BYTES_MAX: usize = 12 << 20;
+
+/// A follower waits for the reply to a forwarded request for this many election timeouts. It does not notice if the link for replies breaks.
+pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
+
+/// Memory for lines of the audit log, from the moment when their write is accepted until they are in the file.
+pub(crate) const AUDIT_BYTES_MAX: usize = 32 << 20;
+
+/// Lines per user and second about requests that have changed nothing because they were denied or repeated. Further ones are counted.
+pub(crate) const AUDIT_NOTES_PER_S_MAX: u64 = 50;
+
+/// Parts of the history that are kept although no user has a role for their prefix any more.
+pub(crate) const FORMER_HISTORY_PARTS_MAX: usize = 64;
 
 /// Writes that wait for the end of clients' caches, and their memory in bytes. They have limits of their own, so that a dead client does not keep out the writers of other keys.
 pub const CACHED_WRITES_MAX: usize = 4_096;
@@ -20,7 +39,7 @@ pub const UNUSED_CLAIM_PACE_US: u64 = 10_000;
 /// Caches that one entry ends.
 pub const ENDED_CACHES_MAX: usize = 1_024;
 
-/// Memory for pending reads: their keys may be 64 KiB each, which times the limit above would be 4 GiB. Stale reads have a limit of their own, of the
+/// Memory for pending writes and reads: their keys may be 64 KiB each, which times the limit above would be 4 GiB. Stale reads have a limit of their own, of the
 /// same size: they must work when reads that need a leader wait.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 

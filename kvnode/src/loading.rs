@@ -103,7 +103,7 @@ impl Loading {
         let Some(http) = &self.http else { return };
         for client in accept(http, CONNECTIONS_MAX - self.probes.len()) {
             let socket = match &self.certificates {
-                Some(certificates) => certificates.accept(client, true),
+                Some(certificates) => certificates.accept(client, tls::Node::accept_http),
                 None => Ok(Socket::Plain(client)),
             };
             self.probes.extend(socket.map(|socket| Probe { socket, request: Vec::new(), accepted_at: now }));

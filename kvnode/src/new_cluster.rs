@@ -88,5 +88,5 @@ fn only_member(old: &Members, new: &Identity) -> Members {
             old.announced(id).map(|announced| Announce { disk_id: new.disk_id, peer_addr: peer_addr.clone(), ..announced.clone() });
         (Member { id, name, peer_addr, role: MemberRole::Voter }, announced)
     };
-    Members::restored(old.formed(), &new.members.iter().map(own).collect::<Vec<_>>())
+    Members::restored(old.formed(), &new.members.iter().map(own).collect::<Vec<_>>(), old.removed().to_vec())
 }

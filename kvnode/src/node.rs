@@ -3,6 +3,7 @@
 
 use data::{OpenError, Recovered, Store};
 use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
+use wire::Reply;
 use wire::command::{ClusterLevel, Member};
 use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
 
@@ -14,6 +15,7 @@ use crate::replica::Replica;
 use crate::replica::announcements::announced_in;
 use crate::replica::roster::Roster;
 use crate::requests::pending::Requests;
+use crate::state::hash::mix;
 use crate::state::image::Loading;
 use crate::state::members::{Members, membership_of};
 use crate::state::{State, payload};
@@ -34,6 +36,10 @@ pub struct Node {
     pub(crate) certificate_until_s: Option<u64>,
     /// As in `NodeSetup`.
     pub(crate) unreached: Vec<NodeId>,
+    /// As in `NodeSetup`.
+    pub(crate) audit_stalled: bool,
+    /// A peer has said that this node is no member any more.
+    is_told_of_removal: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +90,7 @@ impl Node {
         replica.compact(&state)?;
         let reported =
             Report { role: replica.raft.role(), term: replica.raft.term(), leader: None, formed: false, committed_conflict: None };
-        let (requests, counters) = (Requests::new(bounds.page_bytes_max, replica.config.incarnation.0), Counters::new(now_us));
+        let (requests, counters) = (Requests::new(bounds.page_bytes_max, mix(!replica.config.seed)), Counters::new(now_us));
         Ok(Node {
             state,
             replica,
@@ -96,6 +102,8 @@ impl Node {
             apply_until: Index(0),
             certificate_until_s: None,
             unreached: Vec::new(),
+            audit_stalled: false,
+            is_told_of_removal: false,
         })
     }
 
@@ -121,6 +129,11 @@ impl Node {
         self.replica.end_leases(&self.state);
         self.make_checked_changes();
         self.answer_late_writes();
+        self.abandon_forwarded(None);
+        self.requests.audit.tick(now_us);
+        if self.is_cut_off() {
+            self.requests.watches.wake(self.requests.watches.unchanged_where(|_, _| true)); // their clients go to another node
+        }
     }
 
     /// Less than a tick may have passed.
@@ -130,7 +143,7 @@ impl Node {
 
     /// When the next turn is due at the latest, apart from ticks. The time may be in the past.
     pub fn next_turn_us(&self) -> Option<u64> {
-        if self.has_work() { Some(0) } else { self.replica.tell_commit_at_us }
+        if self.has_work() { Some(0) } else { self.replica.tell_commit_at_us.into_iter().chain(self.requests.shares.next_us()).min() }
     }
 
     /// Group commit: how long to wait for more writes before the next `drive`. `None`: no more are expected.
@@ -164,6 +177,7 @@ impl Node {
 
     /// A peer refuses this node. If that is because of its certificate, it is a member all the same.
     pub fn refused(&mut self, refused: &Refused) {
+        self.is_told_of_removal |= matches!(refused.reason, RefusedReason::NotAMember | RefusedReason::Invited);
         if refused.reason != RefusedReason::Other {
             self.replica.announcements.refused = Some(refused.message.clone());
         }
@@ -171,7 +185,7 @@ impl Node {
 
     /// The greeting for a peer: `to` is its id when this node dials, `None` in an answer.
     pub fn hello(&self, to: Option<NodeId>) -> PeerHello {
-        self.replica.announcements.hello(to)
+        PeerHello { members: self.members().addresses(), ..self.replica.announcements.hello(to) }
     }
 
     // Effects of inputs.
@@ -239,6 +253,19 @@ impl Node {
         self.replica.announcements.known(&self.state.members)
     }
 
+    /// The id of a member is the index of the entry that added it.
+    fn has_applied_own_removal(&self) -> bool {
+        let me = self.replica.id();
+        !self.members().contains(me) && me.0 <= self.state.last_applied().index.0
+    }
+
+    /// The reply of a node that knows of its removal. It serves nothing, since it will never hear that a user has lost a role.
+    pub(crate) fn if_removed(&self) -> Option<Reply> {
+        let name = &self.replica.config.identity.name;
+        (self.is_told_of_removal || self.has_applied_own_removal())
+            .then(|| Reply::Unavailable { message: format!("{name} was removed from this cluster: use another member, and stop this one") })
+    }
+
     /// The level of the cluster, likewise.
     pub(crate) fn level(&self) -> &ClusterLevel {
         self.replica.announcements.newer_roster().map_or(&self.state.level, |roster| &roster.level)
@@ -281,8 +308,8 @@ impl Node {
                 .map(|member| (member.id, member.name.clone(), self.replica.announcements.address(member.id, &member.peer_addr)))
                 .collect();
         }
-        if !members.contains(me) && me.0 <= self.state.last_applied().index.0 {
-            return Vec::new(); // the id is the index of the entry that added this node, so it was removed since
+        if self.has_applied_own_removal() {
+            return Vec::new();
         }
         let known = members.iter().map(|(id, name, peer_addr, _)| (id, name, peer_addr));
         let newer = self.replica.announcements.heard.values().filter(|hello| !members.contains(hello.node));
@@ -333,7 +360,7 @@ impl Node {
             return is_repairing;
         }
         let raft = &mut self.replica.raft;
-        raft.transferring_to().is_some() || raft.transfer_leadership(None).is_ok() || self.requests.parked.len() > 0 || is_repairing
+        raft.transferring_to().is_some() || raft.transfer_leadership(None).is_ok() || !self.requests.parked.is_empty() || is_repairing
     }
 
     pub fn name_of(&self, node: NodeId) -> &str {

@@ -88,6 +88,8 @@ impl Node {
             PeerFrame::Moved { node, disk_id, start_number, peer_addr } => {
                 self.replica.announcements.moved(&self.state.members, node, Location { disk_id, start_number, peer_addr });
             }
+            PeerFrame::Forward { id, credentials, request } => self.forwarded(from, id, credentials, request),
+            PeerFrame::ForwardReply { id, reply } => self.forward_reply(id, reply),
             PeerFrame::Raft { .. } | PeerFrame::Ping | PeerFrame::Pong | PeerFrame::Progress => {}
         }
     }
@@ -99,16 +101,27 @@ impl Node {
     }
 
     /// A peer has accepted a connection from this node. If it has just started, it cannot serve until it hears from the leader.
-    pub fn link_opened(&mut self, purpose: Purpose) {
-        if purpose == Purpose::Control {
-            self.replica.raft.send_heartbeats();
+    pub fn link_opened(&mut self, peer: NodeId, purpose: Purpose) {
+        match purpose {
+            Purpose::Control => self.replica.raft.send_heartbeats(),
+            Purpose::Entries => drop(self.requests.forwarding.links.insert(peer)),
+            Purpose::Snapshot => {}
         }
+    }
+
+    /// A connection from this node has ended, or could not be opened.
+    pub fn link_closed(&mut self, peer: NodeId, purpose: Purpose) {
+        if purpose == Purpose::Entries {
+            self.requests.forwarding.links.remove(&peer);
+        }
+        self.messages_lost(peer, purpose);
     }
 
     /// Messages on this link may be lost: it was closed, could not be opened, or had no room for one.
     pub fn messages_lost(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Entries {
             self.replica.raft.peer_unreachable(peer);
+            self.abandon_forwarded(Some(peer));
         }
     }
 
@@ -124,8 +137,53 @@ impl Node {
         }
     }
 
+    /// Whether the holder of a certificate for `name` may greet as `node`. `is_node`: the operator's rule says that the certificate is one of a node.
+    pub(crate) fn check_peer_name(&self, node: NodeId, name: &str, is_node: bool) -> Result<(), String> {
+        let members = self.members();
+        // The id of a member is the index of the entry that added it. `greeted` refuses those that were removed since.
+        let is_applied = node.0 <= self.state.last_applied().index.0;
+        if members.named(name).is_some() || is_applied && !members.contains(node) && members.count() > 0 {
+            return Ok(());
+        }
+        // This node lags. Its invitation or another member may know more.
+        let invited = |id, name: &str| self.replica.config.identity.members.iter().any(|member| (member.id, &*member.name) == (id, name));
+        let mut witnesses =
+            self.replica.announcements.heard.values().filter(|hello| members.contains(hello.node) || invited(hello.node, &hello.name));
+        if invited(node, name) || witnesses.any(|hello| hello.members.iter().any(|member| (member.id, &*member.name) == (node, name))) {
+            Ok(())
+        } else if members.removed().iter().any(|removed| removed == name) {
+            Err(format!("{name} was removed from this cluster. To add it again: kvcli member add {name}=HOST:PORT"))
+        } else if is_node {
+            Ok(())
+        } else {
+            Err(format!("this node knows no member {name}, and its certificate is not marked as that of a node: see --node-names"))
+        }
+    }
+
     fn refuse(&mut self, from: NodeId, what: &str) -> Refused {
         let (from, me) = (self.name_of(from), &self.replica.config.identity.name);
         Refused { reason: RefusedReason::BadMessage, message: format!("{from} sent {me} {what}") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::{MemberAddress, PeerHello};
+
+    use super::*;
+    use crate::fixture::Member;
+
+    #[test]
+    fn a_node_that_lags_accepts_a_name_for_which_a_member_vouches() {
+        let mut node = Member::leader().node;
+        node.state.members.set(node.state.members.without(NodeId(3)).list());
+        assert!(node.check_peer_name(NodeId(99), "n3", true).is_err() && node.check_peer_name(NodeId(99), "web", false).is_err());
+        let members = vec![MemberAddress { id: NodeId(99), name: "n3".to_owned(), client_addr: String::new() }];
+        for (witness, is_member) in [(77, false), (2, true)] {
+            let hello =
+                PeerHello { node: NodeId(witness), disk_id: raft::DiskId(witness.into()), members: members.clone(), ..node.hello(None) };
+            node.greeted(&hello).unwrap();
+            assert_eq!(node.check_peer_name(NodeId(99), "n3", false).is_ok(), is_member);
+        }
     }
 }

@@ -48,7 +48,10 @@ fn run_command() -> Result<ExitCode, Failure> {
     if let Some(flags) = run_flags(&matches) {
         settings::check(flags, &file)?;
         match &cli.command {
-            Some(Command::Config(ConfigCommand::Check)) => settings::say_valid(&file),
+            Some(Command::Config(ConfigCommand::Check)) => {
+                settings::check_certificates(flags)?;
+                settings::say_valid(&file);
+            }
             Some(Command::Config(ConfigCommand::Show)) => settings::show(flags, &file),
             _ => {}
         }

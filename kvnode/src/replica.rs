@@ -367,7 +367,7 @@ impl Replica {
         let unknown = self.announcements.heard.keys().filter(|node| !members.contains(**node) && **node != hello.node).count();
         if unknown >= MEMBERS_MAX {
             let message = format!("node {} is not a member yet, and so are {unknown} others that have greeted", hello.node.0);
-            return Err(Refused { reason: RefusedReason::NotAMember, message });
+            return Err(Refused { reason: RefusedReason::TooManyConnections, message });
         }
         if self.announcements.is_new_start(hello) && self.raft.has_lost_entries(hello.node, hello.term, hello.last_entry) {
             self.refuse_start(members, hello);

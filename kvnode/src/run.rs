@@ -241,6 +241,8 @@ pub(crate) fn start(
         certificates,
         trace,
         audit,
+        node_names: tuning.node_names.clone(),
+        http_hosts: tuning.http_hosts.clone(),
         name: identity.name.clone(),
         tick: tuning.tick,
         heartbeat_ticks: tuning.heartbeat_ticks,

@@ -89,6 +89,9 @@ pub(crate) struct Parts {
     pub(crate) certificates: Option<Certificates>,
     pub(crate) trace: Option<ApplyTrace>,
     pub(crate) audit: Option<AuditLog>,
+    /// The patterns of `--node-names` and `--http-hosts`.
+    pub(crate) node_names: Vec<String>,
+    pub(crate) http_hosts: Vec<String>,
     /// For log lines.
     pub(crate) name: String,
     pub(crate) tick: Duration,
@@ -134,6 +137,8 @@ pub(crate) struct Server {
     signalled: Option<Signal>,
     log: Log,
     certificates: Option<Certificates>,
+    node_names: Vec<String>,
+    http_hosts: Vec<String>,
     name: String,
     cluster_id: ClusterId,
     clock: Clock,
@@ -162,6 +167,8 @@ impl Server {
             certificates,
             trace,
             audit,
+            node_names,
+            http_hosts,
             name,
             tick,
             heartbeat_ticks,
@@ -212,6 +219,8 @@ impl Server {
             name,
             cluster_id,
             clock: Clock::new(tick, start),
+            node_names,
+            http_hosts,
             leads: false,
             next_session: first_session,
             request_bytes: 0,
@@ -350,6 +359,7 @@ impl Server {
                 Ok(ReadStatus::More) => self.network.queue(key),
                 Err(reason) => self.close(key, reason, now),
             }
+            self.limit_unauthenticated(now);
             count = count.saturating_sub(1);
             count > 0
         });
@@ -424,6 +434,7 @@ impl Server {
     /// The timers of the server itself. Call it after a tick.
     fn run_timers(&mut self, now: Instant) {
         self.watchdog.ping(now);
+        self.retry_http(now);
         let others = self.node.raft().membership().voters.iter().copied().filter(|voter| *voter != self.node.raft().id());
         self.node.unreached = others.filter(|voter| !self.network.is_connected(*voter, Purpose::Control)).collect();
         self.node.count_peer_bytes(std::mem::take(&mut self.network.peer_bytes));
@@ -435,6 +446,7 @@ impl Server {
             self.closed_log.summarise(now);
             self.end_late_requests(now);
             self.reload_changed(now);
+            self.recheck_unknown_peers();
             self.close_timed_out(now);
             self.update_members(now);
         }
@@ -460,7 +472,9 @@ impl Server {
     fn update_members(&mut self, now: Instant) {
         self.network.flush_all(); // a removed node may still have to say who is to lead
         for key in self.links.set_members(self.node.peers(), now) {
-            self.network.remove(key);
+            if let Some(Connection { state: ConnectionState::Dialled { peer, purpose, .. }, .. }) = self.network.remove(key) {
+                self.node.link_closed(peer, purpose);
+            }
         }
     }
 
@@ -530,10 +544,18 @@ impl Server {
     /// Closes a connection and updates the node and the link.
     fn close(&mut self, key: ConnectionKey, reason: CloseReason, now: Instant) {
         if let Some(connection) = self.network.get(key) {
-            if connection.has_not_greeted() {
+            // A client that was refused after a proper greeting, for example with an old token, must not block its neighbours.
+            let is_proper = matches!(
+                &reason,
+                CloseReason::Refuse(Refused {
+                    reason: RefusedReason::NoUser | RefusedReason::Loading | RefusedReason::TooManyConnections,
+                    ..
+                })
+            );
+            if connection.has_not_greeted() && !is_proper {
                 self.error_limits.greetings[connection.kind() as usize].add(connection.remote.ip(), now);
             }
-            if matches!(connection.state, ConnectionState::Client(_)) {
+            if connection.kind() == ListenerKind::Client {
                 self.node.client_gone(client_id(key));
             }
         }
@@ -560,7 +582,7 @@ impl Server {
         // Only dialled connections have a link to update.
         if let ConnectionState::Dialled { peer, purpose, .. } = connection.state {
             let event = self.links.ended(peer, purpose, Some(key), &reason, now);
-            self.node.messages_lost(peer, purpose);
+            self.node.link_closed(peer, purpose);
             self.handle_peer_event(peer, event);
         }
     }
@@ -584,6 +606,8 @@ impl Server {
     /// Stops cleanly. Everything promised is on disk already; sealing the log tells the next start so.
     fn stop(mut self) -> Result<(), Failure> {
         notify::stopping();
+        self.finish_work()?;
+        self.node.requests.audit.skip_to(raft::Index(u64::MAX));
         self.finish_work()?;
         self.node.seal()?;
         let start = Instant::now();

@@ -1,6 +1,7 @@
 //! `kvnode config`, and the rules that several settings must keep together.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use address::Address;
 use clap::parser::ValueSource;
@@ -9,6 +10,7 @@ use flags::{AddressArgs, Tuning};
 
 use crate::config_file::{ConfigFile, assignment, example, settings};
 use crate::exit::{Exit, Failure, say};
+use crate::init::{open_disk, read_identity};
 
 /// `kvnode config show`: a configuration file that has the same effect.
 pub(crate) fn show(flags: &ArgMatches, file: &ConfigFile) {
@@ -20,6 +22,30 @@ pub(crate) fn show(flags: &ArgMatches, file: &ConfigFile) {
         let line = if values.is_empty() { format!("#{}", example(&flag)) } else { assignment(&flag, values) };
         say(format_args!("{line:<40} # {}", origin(&flag, flags, file)));
     }
+}
+
+/// `kvnode config check`: fails if the certificate cannot be loaded, or if peers would refuse it.
+pub(crate) fn check_certificates(flags: &ArgMatches) -> Result<(), Failure> {
+    let tuning = Tuning::from_arg_matches(flags).map_err(|error| Exit::Internal.with_error(error))?;
+    let Ok(Some(files)) = tuning.tls.files() else { return Ok(()) };
+    let dir = flags.get_one::<PathBuf>("data_dir").filter(|dir| dir.is_dir());
+    let identity = dir.and_then(|dir| read_identity(dir, &mut open_disk(dir).ok()?).ok()?);
+    let name = identity.as_ref().map(|identity| identity.name.as_str());
+    let (node, warnings) = tls::Node::load(&files, name).map_err(|error| Exit::Config.with_message(error))?;
+    if node.valid_until_s.is_none() {
+        return Err(Exit::Config.with_message(warnings.join("\n")));
+    }
+    warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
+    Ok(())
+}
+
+/// Whether a name is one of a setting such as `--http-hosts`. One `*` in a pattern stands for any text. Case does not matter, as in DNS.
+pub(crate) fn matches_any(patterns: &[String], name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).any(|pattern| match pattern.split_once('*') {
+        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => name == pattern,
+    })
 }
 
 /// `kvnode config check`, when no error was found.

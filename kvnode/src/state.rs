@@ -2,6 +2,7 @@
 //!
 //! Applying never fails: a compare-and-swap that does not find what it expects is a result, the same on every node.
 
+mod caches; // finds the claims of caches that a write concerns
 pub(crate) mod hash; // the hash function of the digest
 pub(crate) mod history; // the latest changes of keys
 pub(crate) mod image; // conversion to and from the content of a snapshot
@@ -25,7 +26,7 @@ use data::SnapshotMeta;
 use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId, Term};
 use wire::client::{Value, WriteOutcome, Written};
 use wire::command::{CallId, ClusterLevel, Command, Op};
-use wire::{LeaseStatus, LockClaim};
+use wire::{Author, Holder, LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
 use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
@@ -97,7 +98,7 @@ pub enum WriteResult {
     Cached,
     /// Its session was evicted, so it did not run.
     SessionExpired,
-    /// Its number was answered long ago, or is too far ahead, so it did not run.
+    /// Its number was answered long ago, or is too far ahead, or its session is another user's, so it did not run.
     OutOfWindow,
 }
 
@@ -119,12 +120,9 @@ impl State {
 
     /// With these limits. The history of its keys begins here.
     pub(crate) fn bounded(self, bounds: Bounds) -> State {
-        State {
-            keyspace: self.keyspace.bounded(self.position.last.index, bounds),
-            sessions: self.sessions.bounded(bounds),
-            deleted_keys_max: bounds.deleted_keys_max,
-            ..self
-        }
+        let mut keyspace = self.keyspace.bounded(self.position.last.index, bounds);
+        keyspace.history.divide(self.users.grants());
+        State { keyspace, sessions: self.sessions.bounded(bounds), deleted_keys_max: bounds.deleted_keys_max, ..self }
     }
 
     /// Replaces this state with that of a snapshot. The old keys are freed gradually by `free_some`. Views of the old state are closed.
@@ -186,9 +184,9 @@ impl State {
                     self.users.add_admin(token);
                     Change::Nothing
                 }
-                Command::Write { call, op } if !self.is_partial() && self.is_cached(&call, &op) => Change::Write(call, WriteResult::Cached),
-                Command::Write { call, op } => {
-                    let Some(result) = self.run_call(index, header.time_ms, &call, &op) else { return Ok(None) };
+                command @ (Command::Write { .. } | Command::WriteBy { .. }) => {
+                    let (author, call, op) = command.into_write().expect("it is a write");
+                    let Some(result) = self.run_call(index, header.time_ms, author, &call, &op) else { return Ok(None) };
                     Change::Write(call, result)
                 }
             },
@@ -199,15 +197,18 @@ impl State {
     }
 
     /// Whether the call would run, but a client has claimed a key for its cache.
-    fn is_cached(&self, call: &CallId, op: &Op<'_>) -> bool {
-        !self.keyspace.locks.caches_against(op).is_empty() && self.sessions.check(call) == Admission::Run
+    fn is_cached(&self, user: &str, call: &CallId, op: &Op<'_>) -> bool {
+        !self.keyspace.locks.caches.against(op).is_empty() && self.sessions.check(user, call) == Admission::Run
     }
 
     /// Runs a call, unless its session forbids that. `None`: a deletion of a prefix is not finished; call it again.
-    fn run_call(&mut self, index: Index, time_ms: u64, call: &CallId, op: &Op<'_>) -> Option<WriteResult> {
+    fn run_call(&mut self, index: Index, time_ms: u64, author: Author<'_>, call: &CallId, op: &Op<'_>) -> Option<WriteResult> {
+        if !self.is_partial() && self.is_cached(author.user, call, op) {
+            return Some(WriteResult::Cached);
+        }
         let without_version = |outcome| Written { outcome, version: 0, position: index };
         let mut written = None;
-        let admission = self.sessions.admit(call, index, time_ms, || {
+        let admission = self.sessions.admit(author.user, call, index, time_ms, || {
             written = match op {
                 Op::DeletePrefix { prefix } => {
                     let count = self.keyspace.delete_some(index, prefix, self.deleted_keys_max);
@@ -215,17 +216,24 @@ impl State {
                     self.deleted = (count == self.deleted_keys_max).then_some(deleted);
                     self.deleted.is_none().then(|| without_version(WriteOutcome::DeletedMany(deleted)))
                 }
-                Op::User(op) => Some(without_version(self.users.apply(op))),
+                Op::User(op) => {
+                    let outcome = self.users.apply(author.user, op);
+                    self.keyspace.history.divide(self.users.grants());
+                    Some(without_version(outcome))
+                }
                 op => Some(self.keyspace.apply(index, time_ms, op)),
             };
             written
         });
         assert!(admission == Admission::Run || !self.is_partial(), "a deletion that has begun is finished");
+        if author != Author::default() && op.has_holder() {
+            self.keyspace.set_holder(index, op, Holder { user: author.user.to_owned(), host: author.host.to_owned(), since_ms: time_ms });
+        }
         match admission {
             Admission::Run => written.map(WriteResult::Ran),
             Admission::Repeated(written) => Some(WriteResult::Repeated(written)),
             Admission::Expired => Some(WriteResult::SessionExpired),
-            Admission::OutOfWindow => Some(WriteResult::OutOfWindow),
+            Admission::OutOfWindow | Admission::Foreign => Some(WriteResult::OutOfWindow),
         }
     }
 
@@ -267,7 +275,7 @@ impl State {
 
     /// The claims of all locks, by name, those of a lock in order.
     pub fn claims(&self) -> Vec<LockClaim> {
-        self.keyspace.claims(b"", self.time_ms()).collect()
+        self.keyspace.claims(locks::ClaimId::default(), self.time_ms()).collect()
     }
 
     /// The level of the cluster.

@@ -70,6 +70,7 @@ impl Node {
                 refilling: replica.is_refilling(),
                 copy_on_write: store.is_copy_on_write(),
                 unreached: self.unreached.clone(),
+                audit_stalled: self.audit_stalled,
             }),
         }
     }

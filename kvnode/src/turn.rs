@@ -32,8 +32,8 @@ pub trait Environment {
 
 /// Runs one turn. The next is due when an input arrives, at the next tick, or at `Node::next_turn_us`.
 pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
-    let now_us = environment.now_us();
-    environment.node().pass_time(now_us);
+    let began_us = environment.now_us();
+    environment.node().pass_time(began_us);
     // Peers first: their messages and the ticks decide who leads, however busy the clients are.
     environment.read_peers();
     let ticks = environment.take_ticks();
@@ -49,6 +49,8 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
     environment.read_clients()?;
     drive_and_send(environment)?;
     environment.serve_connections();
+    let now_us = environment.now_us();
+    environment.node().end_turn(now_us - began_us, now_us);
     Ok(environment.node().maintain()?)
 }
 

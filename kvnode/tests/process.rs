@@ -308,6 +308,7 @@ fn n2() -> PeerHello {
         last_entry: EntryId { index: Index(0), term: Term(0) },
         http_addr: String::new(),
         max_data_bytes: 0,
+        members: Vec::new(),
     }
 }
 
@@ -363,6 +364,9 @@ fn a_node_without_free_descriptors_still_serves() {
     wait_until("there is no identity.copy", || dir.path().join("n1/identity.copy").exists());
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
+    // It also opens files to record its level, and how far its log reaches.
+    let age = || dir.path().join("n1/promised").metadata().unwrap().modified().unwrap().elapsed().unwrap_or_default();
+    wait_until("it keeps recording", || age().as_millis() > 1_500);
     let peer_addr = node.said_address("peers at ");
     let crowd: Vec<TcpStream> = (0..64).map(|_| TcpStream::connect(&peer_addr).unwrap()).collect();
     node.wait_for_line("no file descriptor is left");

@@ -131,6 +131,7 @@ pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8
         last_entry: EntryId { index: Index(1 << 10), term: Term(1 << 10) },
         http_addr: String::new(),
         max_data_bytes: 0,
+        members: Vec::new(),
     };
     let mut hello = Vec::new();
     wire::encode_hello(&Hello::Peer { cluster_id: identity.cluster_id, purpose: Purpose::Control, peer }, &mut hello);

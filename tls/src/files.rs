@@ -1,26 +1,27 @@
 //! Certificates and keys from files, and the TLS configuration of new connections.
 
 use std::fmt;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::{self, PemObject as _};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::{ClientCertVerifierBuilder, NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use rustls::{ClientConfig, ClientConnection, Connection, Error, RootCertStore, ServerConfig, ServerConnection};
+use rustls::pki_types::UnixTime;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection, SupportedProtocolVersion};
 
+use crate::pem::{self, FileError, Trust};
 use crate::refusal::Refusal;
 use crate::socket::{Socket, server_name};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long before the expiry of its certificate a node warns.
 const EXPIRES_SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
-/// No certificate is valid for longer, as far as this crate knows.
-const LONGEST_VALID: Duration = Duration::from_secs(100 * 366 * DAY.as_secs());
 
 /// The files of a node or client, in PEM.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,67 +30,85 @@ pub struct Files {
     pub cert: PathBuf,
     /// The private key of the certificate.
     pub key: PathBuf,
-    /// The CAs whose certificates it accepts: one, or an old and a new one.
+    /// The CAs whose certificates it accepts: one, or an old and a new one. Their revocation lists may follow.
     pub ca: PathBuf,
 }
 
 impl Files {
-    /// One file with everything, as `kvnode certs` makes it. Its first certificate is the owner's; all others are CAs.
+    /// One file with everything, as `kvnode certs` makes it. All certificates but that of the key are CAs.
     pub fn in_one(path: PathBuf) -> Files {
         Files { cert: path.clone(), key: path.clone(), ca: path }
     }
 }
 
-/// A file that cannot be used.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{}: {problem}", path.display())]
-pub struct FileError {
-    /// The file.
-    pub path: PathBuf,
-    /// What is wrong with it.
-    pub problem: String,
-}
+/// Differs after one of the files was replaced or changed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Versions([Option<(u64, i64, i64)>; 3]);
 
-impl FileError {
-    fn new(path: &Path, problem: impl fmt::Display) -> FileError {
-        FileError { path: path.to_owned(), problem: problem.to_string() }
-    }
-
-    fn pem(path: &Path, error: pem::Error, expected: &str) -> FileError {
-        match error {
-            pem::Error::Io(error) => FileError::new(path, error),
-            pem::Error::NoItemsFound => FileError::new(path, format!("it has no {expected} in PEM format")),
-            error => FileError::new(path, error),
-        }
+impl Versions {
+    /// As the files are now.
+    pub fn of(files: &Files) -> Versions {
+        Versions(
+            [&files.cert, &files.key, &files.ca].map(|file| file.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))),
+        )
     }
 }
 
-/// Dials with TLS. A clone costs nothing.
+/// The content of the files.
+struct Loaded {
+    own: Option<Arc<CertifiedKey>>,
+    trust: Trust,
+    verifier: Arc<WebPkiServerVerifier>,
+    config: Arc<ClientConfig>,
+}
+
+impl Loaded {
+    fn new(files: &Files, has_own: bool) -> Result<Loaded, FileError> {
+        let own = has_own.then(|| pem::own(&files.cert, &files.key, &files.ca, &provider())).transpose()?;
+        let trust = Trust::load(&files.ca, own.as_ref().filter(|_| files.cert == files.ca).map(|own| &own.cert[0]))?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), provider()).with_crls(trust.lists.clone());
+        let verifier = verifier.allow_unknown_revocation_status().build().map_err(|_| FileError::bad_list(&files.ca))?;
+        let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).expect("ring has TLS 1.3");
+        let builder = builder.with_webpki_verifier(Arc::clone(&verifier));
+        let mut config = match &own {
+            None => builder.with_no_client_auth(),
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own)))),
+        };
+        config.resumption = Resumption::disabled();
+        Ok(Loaded { own, trust, verifier, config: Arc::new(config) })
+    }
+}
+
+/// Dials with TLS. A clone costs nothing. It reads its files again when they have changed, and keeps the old content while the new one cannot be used.
 #[derive(Clone)]
-pub struct Client(Arc<ClientConfig>);
+pub struct Client(Arc<Mutex<Dialler>>);
+
+struct Dialler {
+    /// `None` for that of a [`Node`], which is loaded again as a whole.
+    source: Option<(Files, Versions)>,
+    loaded: Arc<Loaded>,
+}
 
 impl Client {
     /// `own` is the certificate to show and its key. Servers must have a certificate of a CA in the file `ca`.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Client, FileError> {
-        let cert = own.map(|(cert, _)| cert);
-        let own = own.map(|(cert, key)| Own::load(cert, key, ca)).transpose()?;
-        Client::new(roots(ca, cert)?, own)
-    }
-
-    fn new(roots: Arc<RootCertStore>, own: Option<Own>) -> Result<Client, FileError> {
-        let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("ring has TLS 1.3");
-        let builder = builder.with_root_certificates(roots);
-        let mut config = match own {
-            None => builder.with_no_client_auth(),
-            Some(Own { certs, key, key_file }) => builder.with_client_auth_cert(certs, key).map_err(|error| unusable(&key_file, &error))?,
-        };
-        config.resumption = Resumption::disabled();
-        Ok(Client(Arc::new(config)))
+        let (cert, key) = own.unwrap_or((ca, ca));
+        let files = Files { cert: cert.to_owned(), key: key.to_owned(), ca: ca.to_owned() };
+        let (versions, loaded) = (Versions::of(&files), Arc::new(Loaded::new(&files, own.is_some())?));
+        Ok(Client(Arc::new(Mutex::new(Dialler { source: Some((files, versions)), loaded }))))
     }
 
     /// The other side must have a certificate that names `host`. It is checked while the socket is read.
     pub fn connect<S>(&self, socket: S, host: &str) -> Result<Socket<S>, Refusal> {
-        let session = ClientConnection::new(Arc::clone(&self.0), server_name(host)?)?;
+        let Dialler { source, loaded } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((files, versions)) = source
+            && let now = Versions::of(files)
+            && now != *versions
+            && let Ok(new) = Loaded::new(files, loaded.own.is_some())
+        {
+            (*versions, *loaded) = (now, Arc::new(new));
+        }
+        let session = ClientConnection::new(Arc::clone(&loaded.config), server_name(host)?)?;
         Ok(Socket::with_session(socket, Connection::Client(session)))
     }
 }
@@ -106,6 +125,8 @@ pub struct Node {
     server: Arc<ServerConfig>,
     /// For clients that may have no certificate.
     for_anyone: Arc<ServerConfig>,
+    for_http: Arc<ServerConfig>,
+    loaded: Arc<Loaded>,
     /// For connections that this node dials.
     pub client: Client,
     /// When the certificate expires, in seconds since 1970. `None`: others refuse it already.
@@ -114,9 +135,24 @@ pub struct Node {
 
 impl Node {
     /// Also returns warnings for the operator: others will refuse the certificate of the node `name`, now or soon, or the key is not secret.
-    pub fn load(files: &Files, name: &str) -> Result<(Node, Vec<String>), FileError> {
-        let (roots, own) = (roots(&files.ca, Some(&files.cert))?, Own::load(&files.cert, &files.key, &files.ca)?);
-        let valid = own.valid_until_s(&roots, name);
+    /// Without a name, the first one in the certificate is assumed.
+    pub fn load<'a>(files: &Files, name: impl Into<Option<&'a str>>) -> Result<(Node, Vec<String>), FileError> {
+        let loaded = Arc::new(Loaded::new(files, true)?);
+        let own = loaded.own.as_ref().expect("it was requested");
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&loaded.trust.roots), provider());
+        let builder = builder.with_crls(loaded.trust.lists.clone()).allow_unknown_revocation_status();
+        let strict = builder.clone().build().map_err(|_| FileError::bad_list(&files.ca))?;
+        let lenient = builder.allow_unauthenticated().build().map_err(|_| FileError::bad_list(&files.ca))?;
+
+        // The same checks that a peer makes, when it dials and when it is dialled.
+        let leaf = pem::parsed(&own.cert[0]);
+        let valid = server_name(name.into().or(leaf.alternative_names().next()).unwrap_or("a-member")).and_then(|name| {
+            loaded.verifier.verify_server_cert(&own.cert[0], &own.cert[1..], &name, &[], UnixTime::now())?;
+            strict.verify_client_cert(&own.cert[0], &own.cert[1..], UnixTime::now())?;
+            let ends = own.cert.iter().map(|der| u64::try_from(pem::parsed(der).0.validity().not_after.timestamp()).unwrap_or(0));
+            // An intermediate CA that has expired is not a part of the chain that was just accepted.
+            Ok(ends.filter(|end_s| UnixTime::now().as_secs() <= *end_s).min().unwrap_or(0))
+        });
         let expiry = match &valid {
             Err(refusal) => Some(format!("others will refuse this node: {refusal}")),
             Ok(until_s) => {
@@ -126,18 +162,23 @@ impl Node {
         };
         let expiry = expiry.map(|what| format!("{}: {what}", files.cert.display()));
         let warnings = exposed_key(&files.key).into_iter().chain(expiry).collect();
-        let verifier = || WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
-        let config = |verifier: ClientCertVerifierBuilder| {
-            let verifier = verifier.build().map_err(|error| FileError::new(&files.ca, error))?;
-            let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("ring has TLS 1.3");
-            let config = builder.with_client_cert_verifier(verifier).with_single_cert(own.certs.clone(), own.key.clone_key());
-            let mut config = config.map_err(|error| unusable(&files.key, &error))?;
+        let config = |verifier, versions: &[&'static SupportedProtocolVersion]| {
+            let builder =
+                ServerConfig::builder_with_provider(provider()).with_protocol_versions(versions).expect("ring has these versions");
+            let mut config =
+                builder.with_client_cert_verifier(verifier).with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
             (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
-            Ok(Arc::new(config))
+            Arc::new(config)
         };
-        let (server, for_anyone) = (config(verifier())?, config(verifier().allow_unauthenticated())?);
-        let client = Client::new(roots, Some(own))?;
-        Ok((Node { server, for_anyone, client, valid_until_s: valid.ok() }, warnings))
+        let (server, for_anyone, for_http) =
+            (config(strict, &[&TLS13]), config(Arc::clone(&lenient), &[&TLS13]), config(lenient, &[&TLS13, &TLS12]));
+        let client = Client(Arc::new(Mutex::new(Dialler { source: None, loaded: Arc::clone(&loaded) })));
+        Ok((Node { server, for_anyone, for_http, loaded, client, valid_until_s: valid.ok() }, warnings))
+    }
+
+    /// Whether the other side of an older connection has a certificate that is revoked now.
+    pub fn is_revoked<S>(&self, socket: &Socket<S>) -> bool {
+        socket.chain().iter().any(|der| self.loaded.trust.is_revoked(der))
     }
 
     /// The other side must have a certificate of the CA. It is checked while the socket is read.
@@ -148,6 +189,11 @@ impl Node {
     /// The same, but the other side may have no certificate. Then it must identify itself in another way.
     pub fn accept_anyone<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
         accept(&self.for_anyone, socket)
+    }
+
+    /// Like `accept_anyone`, but also with TLS 1.2: by default, nginx before 1.23.4 offers its backends nothing newer.
+    pub fn accept_http<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
+        accept(&self.for_http, socket)
     }
 }
 
@@ -162,75 +208,11 @@ impl fmt::Debug for Node {
     }
 }
 
-struct Own {
-    certs: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-    key_file: PathBuf,
-}
-
-impl Own {
-    fn load(cert: &Path, key: &Path, ca: &Path) -> Result<Own, FileError> {
-        let mut certs = certificates(cert)?;
-        if cert == ca {
-            certs.truncate(1);
-        }
-        let key_der = PrivateKeyDer::from_pem_file(key).map_err(|error| FileError::pem(key, error, "private key"))?;
-        Ok(Own { certs, key: key_der, key_file: key.to_owned() })
-    }
-
-    /// When the certificate expires, in seconds since 1970. An error says why others refuse it now.
-    fn valid_until_s(&self, roots: &RootCertStore, name: &str) -> Result<u64, Refusal> {
-        let certificate = ParsedCertificate::try_from(&self.certs[0])?;
-        let algorithms = provider().signature_verification_algorithms.all;
-        let check = |at_s: u64| {
-            let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s));
-            verify_server_cert_signed_by_trust_anchor(&certificate, roots, &self.certs[1..], at, algorithms)
-        };
-        let now_s = UnixTime::now().as_secs();
-        check(now_s)?;
-        verify_server_name(&certificate, &server_name(name)?)?;
-        // The verifier does not return the expiry, so find it by binary search.
-        let (mut valid_s, mut invalid_s) = (now_s, now_s + LONGEST_VALID.as_secs());
-        while valid_s + 1 < invalid_s {
-            let between_s = u64::midpoint(valid_s, invalid_s);
-            *if check(between_s).is_ok() { &mut valid_s } else { &mut invalid_s } = between_s;
-        }
-        Ok(valid_s)
-    }
-}
-
 /// A warning if other users can read the file of a private key or another secret.
 pub fn exposed_key(path: &Path) -> Option<String> {
     let mode = path.metadata().ok()?.permissions().mode();
     let path = path.display();
     (mode & 0o007 != 0).then(|| format!("{path}: every user of this machine can read this file, and pose as its owner: chmod 600 {path}"))
-}
-
-/// `own` is the file of this side's certificate.
-fn roots(path: &Path, own: Option<&Path>) -> Result<Arc<RootCertStore>, FileError> {
-    let mut roots = RootCertStore::empty();
-    // The certificate of a node or client must not act as a CA.
-    for certificate in certificates(path)?.into_iter().skip(usize::from(own == Some(path))) {
-        roots.add(certificate).map_err(|error| FileError::new(path, error))?;
-    }
-    if roots.is_empty() {
-        return Err(FileError::new(path, "after its first certificate there is none of a CA"));
-    }
-    Ok(Arc::new(roots))
-}
-
-/// At least one.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let all = all.map_err(|error| FileError::pem(path, error, "certificate"))?;
-    if all.is_empty() { Err(FileError::pem(path, pem::Error::NoItemsFound, "certificate")) } else { Ok(all) }
-}
-
-fn unusable(key: &Path, error: &Error) -> FileError {
-    match error {
-        Error::InconsistentKeys(_) => FileError::new(key, "this key belongs to another certificate"),
-        error => FileError::new(key, error),
-    }
 }
 
 #[expect(deprecated, reason = "the alternative has post-quantum key exchange, but is a far larger library in C")]

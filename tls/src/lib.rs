@@ -15,13 +15,16 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod files; // certificates and keys
+mod certificate; // what a certificate says
+mod files; // the configuration of new connections
+mod pem; // reading certificates, keys and revocation lists
 mod refusal; // error messages
 mod socket; // the connection
-mod subject; // the name of a client
 #[cfg(test)]
 mod tests;
 
-pub use files::{Client, FileError, Files, Node, exposed_key};
+pub use certificate::{Certificate, NODE_UNIT};
+pub use files::{Client, Files, Node, Versions, exposed_key};
+pub use pem::{FileError, certificates};
 pub use refusal::Refusal;
 pub use socket::{Socket, check_name};

@@ -37,7 +37,13 @@ impl From<Error> for Refusal {
             Error::NoCertificatesPresented => "it shows no certificate: it needs --tls".to_owned(),
             Error::InvalidCertificate(error) => certificate(error),
             Error::AlertReceived(alert) => refused_by_it(*alert),
-            _ => format!("TLS: {error}"),
+            Error::PeerIncompatible(_) => {
+                "it supports neither TLS 1.3 nor the same kinds of keys: update it, or use a key of ECDSA with P-256".to_owned()
+            }
+            Error::InvalidCertRevocationList(_) => {
+                "the revocation list in the file of --tls is not signed by the CA that it names: make it again".to_owned()
+            }
+            _ => "it has sent something that is not valid in TLS".to_owned(),
         })
     }
 }
@@ -57,9 +63,13 @@ fn certificate(error: &CertificateError) -> String {
             format!("its certificate does not name {}, but {named}", expected.to_str())
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
-            "its certificate is not for this side of a connection: a client's certificate cannot be used by a node".to_owned()
+            "its certificate is not for this side of a connection: a client needs the purpose clientAuth, and a node also serverAuth".to_owned()
         }
-        _ => format!("its certificate cannot be used: {error}"),
+        E::Revoked => "its certificate is revoked: issue a new one, with a new key".to_owned(),
+ E::UnsupportedSignatureAlgorithmContext { .. } | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+ "its certificate has an unsupported signature: sign it with SHA-256 or SHA-384, by a CA with a key of P-256, P-384, Ed25519 or RSA".to_owned()
+ }
+ _ => "its certificate cannot be used: issue one of X.509 version 3 that is not itself a CA, within the constraints of its CAs".to_owned(),
     }
 }
 
@@ -76,7 +86,9 @@ fn refused_by_it(alert: AlertDescription) -> String {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => "is not from a CA that it knows",
         AlertDescription::BadCertificate => "does not name the member or host that it has dialled",
         AlertDescription::UnsupportedCertificate => "is not for this side of a connection",
-        other => return format!("it has ended the TLS handshake: {other:?}"),
+        AlertDescription::CertificateRevoked => "is revoked: issue a new one, with a new key",
+        AlertDescription::CertificateUnknown => "it cannot use: its log says why",
+        other => return format!("it has ended the TLS handshake with alert {}: its log says why", u8::from(other)),
     };
     format!("it refuses the certificate of this side, which {why}")
 }

@@ -4,12 +4,12 @@ use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 
 use rustls::client::verify_server_name;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::{Connection, Error};
 
+use crate::certificate::Certificate;
 use crate::refusal::Refusal;
-use crate::subject::common_name;
 
 /// Bytes that wait for the end of a handshake, and those encrypted at once. The rest stays with the caller.
 const BUFFERED_LEN_MAX: usize = 64 << 10;
@@ -34,6 +34,7 @@ pub struct Secured<S> {
     drained: bool,
     /// Some TLS data has arrived.
     heard: bool,
+    received_len: usize,
     state: State,
     /// The first bytes, which were read to find out whether they are TLS. They come before those in the socket.
     first: Vec<u8>,
@@ -68,7 +69,7 @@ impl<S> Socket<S> {
     pub(crate) fn with_session(socket: S, mut session: Connection) -> Socket<S> {
         session.set_buffer_limit(Some(BUFFERED_LEN_MAX));
         let (state, first) = (State::Secured, Vec::new());
-        Socket::Tls(Box::new(Secured { socket, session, encrypted_len: 0, drained: false, heard: false, state, first }))
+        Socket::Tls(Box::new(Secured { socket, session, encrypted_len: 0, drained: false, heard: false, received_len: 0, state, first }))
     }
 
     /// The same for a socket that was accepted, but TLS is optional. The first bytes of the other side decide.
@@ -114,10 +115,19 @@ impl<S> Socket<S> {
         matches!(self, Socket::Tls(secured) if secured.state == State::Secured)
     }
 
-    /// The common name in the certificate of the other side, if it has shown one.
-    pub fn common_name(&self) -> Option<String> {
-        let Socket::Tls(secured) = self else { return None };
-        common_name(secured.session.peer_certificates()?.first()?)
+    /// The certificate of the other side, if it has shown one.
+    pub fn certificate(&self) -> Option<Certificate<'_>> {
+        Certificate::parse(self.chain().first()?)
+    }
+
+    pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
+        let Socket::Tls(secured) = self else { return &[] };
+        secured.session.peer_certificates().unwrap_or_default()
+    }
+
+    /// The encrypted bytes that have arrived, those of the handshake included.
+    pub fn received_len(&self) -> usize {
+        if let Socket::Tls(secured) = self { secured.received_len } else { 0 }
     }
 
     /// Checks that the certificate of the other side contains this name. Without TLS the check passes.
@@ -207,8 +217,9 @@ impl<S: Read + Write> Secured<S> {
                 result => return result,
             }
             let mut input = Input { socket: &mut self.socket, drained: &mut self.drained, first: &mut self.first };
-            if self.session.read_tls(&mut input)? == 0 {
-                return Ok(0);
+            match self.session.read_tls(&mut input)? {
+                0 => return Ok(0),
+                len => self.received_len += len,
             }
             match self.session.process_new_packets() {
                 Ok(_) => {

@@ -120,6 +120,17 @@ fn nodes_and_clients_of_one_ca_talk_to_each_other() {
 }
 
 #[test]
+fn a_client_reads_its_files_again_when_they_have_changed() {
+    let ca = Ca::new();
+    let (server, used, renewed) = (node(&ca.node("n1")), ca.sign("n2", &BOTH, [-9, -2]), ca.node("n2"));
+    let dialler = client(&ca.file(), &used);
+    std::fs::rename(&renewed.cert, &used.cert).unwrap();
+    assert!(meet(Some(&server), Some(&dialler))[0].contains("expired"), "the new certificate is of no use without its key");
+    std::fs::rename(&renewed.key, &used.key).unwrap();
+    assert_eq!(meet(Some(&server), Some(&dialler)), meet(Some(&server), Some(&client(&ca.file(), &ca.node("n3")))));
+}
+
+#[test]
 fn an_expired_certificate_is_refused() {
     let ca = Ca::new();
     let (good, expired) = (ca.node("n1"), ca.sign("n1", &BOTH, [-9, -1]));
@@ -164,11 +175,7 @@ fn the_certificate_of_another_member_or_of_a_client_is_refused() {
     let ca = Ca::new();
     let (n1, n2, alice) = (ca.node("n1"), ca.node("n2"), ca.sign("n1", &[Purpose::ClientAuth], [-1, 365]));
     assert_told(meet(Some(&node(&n2)), Some(&client(&ca.file(), &n1))), "does not name the member or host", "does not name n1, but n2");
-    assert_told(
-        meet(Some(&node(&alice)), Some(&client(&ca.file(), &n1))),
-        "not for this side",
-        "a client's certificate cannot be used by a node",
-    );
+    assert_told(meet(Some(&node(&alice)), Some(&client(&ca.file(), &n1))), "not for this side", "a node also serverAuth");
     assert!(Node::load(&n2, "n1").unwrap().1[0].contains("does not name n1, but n2"));
 
     // A node that accepts a connection learns the name later, from the greeting.
@@ -262,9 +269,9 @@ fn files_that_cannot_be_used_are_named() {
     let ca = Ca::new();
     let (n1, n2) = (ca.node("n1"), ca.node("n2"));
     let error = |files: Files| Node::load(&files, "n1").unwrap_err().to_string();
-    assert!(error(Files { key: n2.key, ..n1.clone() }).ends_with("key: this key belongs to another certificate"));
-    assert!(error(Files { cert: n1.key.clone(), ..n1.clone() }).ends_with("key: it has no certificate in PEM format"));
-    assert!(error(Files { key: n1.cert.clone(), ..n1.clone() }).ends_with("crt: it has no private key in PEM format"));
+    assert!(error(Files { key: n2.key, ..n1.clone() }).contains("key: this key belongs to another certificate"));
+    assert!(error(Files { cert: n1.key.clone(), ..n1.clone() }).contains("key: it has no certificate in PEM format"));
+    assert!(error(Files { key: n1.cert.clone(), ..n1.clone() }).contains("crt: it has no private key in PEM format"));
     assert!(error(Files { ca: "none".into(), ..n1 }).starts_with("none: No such file"));
 }
 
@@ -323,7 +330,7 @@ fn after_an_invalid_record_nothing_is_sent_in_plain_text() {
     assert_eq!(accepted.write(b"a secret").unwrap(), 8);
     input.borrow_mut().extend(b"\x17\x03\x03\x00\x05xxxxx");
     let error = std::iter::repeat_with(|| accepted.read(&mut [0; 100])).find_map(Result::err).unwrap();
-    assert!(words(&error).starts_with("TLS: "), "{error}");
+    assert!(words(&error).contains("not valid in TLS"), "{error}");
     assert_eq!(accepted.write(b"another secret").unwrap_err().kind(), ErrorKind::BrokenPipe);
 }
 

@@ -8,12 +8,13 @@ use crate::frame::{Frame, encode_frame};
 use crate::hello::{MemberAddress, write_later_fields};
 use crate::kind::Kind;
 use crate::lease::{KeyLease, LeaseStatus};
+use crate::limits::{COMMAND_LEN_MAX, KEY_LEN_MAX};
 use crate::lock::{ClaimState, LockClaim};
 use crate::owned_op::OwnedOp;
 use crate::page::Page;
 use crate::reasons::{BusyReason, RejectedReason};
 use crate::status::NodeStatus;
-use crate::user::{User, UserError};
+use crate::user::{Holder, User, UserError};
 use crate::watch::{Change, Watch};
 
 encoded! {
@@ -72,7 +73,7 @@ encoded! {
         } = 11,
         /// Waits for changes of keys. The reply is `Changes` or `PositionGone`.
         Watch(Watch<'a>) = 12,
-        /// Lists leases by id.
+        /// Lists leases by id: all for a user who may read all keys, otherwise its own.
         Leases {
             /// Only those with a higher id; 0: all.
             after: u64,
@@ -97,6 +98,8 @@ encoded! {
         } = 15,
         /// Lists the users by name.
         Users = 16,
+        /// Asks which user this client is. It is a linearizable read. The reply is `Caller`.
+        WhoAmI = 17,
     }
 
     /// A change of the membership. Members are named, because people make such changes.
@@ -197,7 +200,7 @@ encoded! {
         /// answered with `LeadershipLost`. A node still compares applied entries with the pending writes: if that order is ever broken, the client
         /// gets a reply that it may retry, not a false *done*.
         Replaced = 8,
-        /// This attempt was appended, then leadership was lost: it may still take effect. Retry with the same sequence number to find out.
+        /// This attempt was appended and then leadership was lost, or it was forwarded and no reply came: it may still take effect. Retry with the same sequence number to find out.
         LeadershipLost = 9,
         /// Refused: the session was evicted, or is unknown and was born at or before the horizon. The write will never run.
         SessionExpired = 10,
@@ -261,6 +264,10 @@ encoded! {
             last: bool,
             /// By id.
             leases: Vec<LeaseStatus> as Many,
+            /// The holder of each, in the same order.
+            holders: Vec<Holder> as Later<Many>,
+            /// The present cluster time, in milliseconds.
+            time_ms: u64 as Later<u64>,
         } = 21,
         /// What has become of a claim.
         Claim {
@@ -277,6 +284,10 @@ encoded! {
             last: bool,
             /// By name, those of a lock by token.
             claims: Vec<LockClaim> as Many,
+            /// The holder of each, in the same order.
+            holders: Vec<Holder> as Later<Many>,
+            /// The present cluster time, in milliseconds.
+            time_ms: u64 as Later<u64>,
         } = 23,
         /// All users.
         Users {
@@ -285,6 +296,13 @@ encoded! {
             /// By name.
             users: Vec<User> as Many,
         } = 24,
+        /// The user of this client.
+        Caller {
+            /// `None`: it is not a user.
+            user: Option<User>,
+            /// Whether roles are enforced. Otherwise every client may do everything.
+            enforced: bool,
+        } = 25,
     }
 
     /// The result of a write.
@@ -366,6 +384,39 @@ encoded! {
         pub value: Vec<u8>,
         /// Its lease, if it has one.
         pub lease: Option<KeyLease> as Later<Option<KeyLease>>,
+    }
+}
+
+impl Request<'_> {
+    /// The memory of its keys and values, in bytes.
+    pub fn content_len(&self) -> usize {
+        match self {
+            Request::GetMany { keys, .. } => keys.iter().map(|key| size_of::<&[u8]>() + key.len()).sum(),
+            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => from.len() + to.map_or(0, <[u8]>::len),
+            Request::Write { command } => command.len(),
+            request => Request::longest_bytes(request),
+        }
+    }
+
+    /// Checks the lengths of its fields, except those that decoding has checked. For the operation of a write see `Op::validate`.
+    pub fn validate(&self) -> Result<(), RejectedReason> {
+        let at_most = |len, max, reason| if len <= max { Ok(()) } else { Err(reason) };
+        match self {
+            Request::Get { key } | Request::GetStale { key } => crate::validate_key(key),
+            Request::GetMany { keys, .. } => crate::validate_keys(keys),
+            // The range after a key begins with one more byte.
+            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
+                at_most(from.len().max(to.map_or(0, <[u8]>::len)), KEY_LEN_MAX + 1, RejectedReason::KeyTooLong)
+            }
+            Request::WaitLock { name, .. } | Request::Locks { from: name, .. } => {
+                at_most(name.len(), KEY_LEN_MAX, RejectedReason::KeyTooLong)
+            }
+            Request::Write { command } => at_most(command.len(), COMMAND_LEN_MAX, RejectedReason::ValueTooLong),
+            Request::Status | Request::Members | Request::Users | Request::WhoAmI | Request::ScanNext { .. } | Request::Leases { .. } => {
+                Ok(())
+            }
+            Request::ChangeMembers { .. } | Request::TransferLeader { .. } | Request::PinLevel { .. } => Ok(()),
+        }
     }
 }
 
@@ -633,8 +684,8 @@ mod tests {
         );
         let leases = vec![LeaseStatus { lease: lease.lease, ttl_ms: 7, remaining_ms: 6, key_count: 8 }];
         pinned(
-            Reply::Leases { position, last: true, leases },
-            "15 0400000000000000 01 01000000 0500000000000000 0700000000000000 0600000000000000 0800000000000000",
+            Reply::Leases { position, last: true, leases, holders: Vec::new(), time_ms: 0 },
+            "15 0400000000000000 01 01000000 0500000000000000 0700000000000000 0600000000000000 0800000000000000 00000000 0000000000000000",
         );
         pinned(Reply::ScanLost, "0e");
         pinned(Reply::Changed { position }, "0f 0400000000000000");

@@ -392,6 +392,12 @@ fn text<'a>(reader: &mut Reader<'a>, what: &'static str, len_max: usize) -> Resu
     str::from_utf8(reader.take(what, len)?).map_err(|_| DecodeError::NotUtf8 { what, offset })
 }
 
+fn write_text(value: &str, len_max: usize, out: &mut Vec<u8>) {
+    assert!(value.len() <= len_max, "{} bytes of text, at most {len_max} are allowed: {value:?}", value.len());
+    u16::write(&u16::try_from(value.len()).expect("every maximum of a text fits"), out);
+    out.extend_from_slice(value.as_bytes());
+}
+
 macro_rules! texts {
     ($($name:ident, $type_name:literal, $len_max:ident, is_cut: $is_cut:literal;)*) => {$(
         /// Text of limited length.
@@ -407,9 +413,7 @@ macro_rules! texts {
 
             fn write(value: &String, out: &mut Vec<u8>) {
                 let value = if $is_cut { &value[..value.floor_char_boundary($len_max)] } else { value };
-                assert!(value.len() <= $len_max, "{} bytes of text, at most {} are allowed: {value:?}", value.len(), $len_max);
-                u16::write(&u16::try_from(value.len()).expect("every maximum of a text fits"), out);
-                out.extend_from_slice(value.as_bytes());
+                write_text(value, $len_max, out);
             }
         }
     )*};
@@ -433,7 +437,7 @@ impl<'a> Field<'a, &'a str> for Name {
     }
 
     fn write(value: &&'a str, out: &mut Vec<u8>) {
-        Name::write(&(*value).to_owned(), out);
+        write_text(value, NAME_LEN_MAX, out);
     }
 }
 
@@ -471,6 +475,21 @@ impl<'a, T: Default, F: Field<'a, T>> Field<'a, T> for Later<F> {
     #[cfg(test)]
     fn type_name() -> String {
         F::type_name()
+    }
+}
+
+/// The last field of a record, left out if it has its default. So older programs can read the record until the field is used.
+pub(crate) struct Trailing<T>(std::marker::PhantomData<T>);
+
+impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {
+    fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<T, DecodeError> {
+        Later::<F>::read(reader, what)
+    }
+
+    fn write(value: &T, out: &mut Vec<u8>) {
+        if *value != T::default() {
+            F::write(value, out);
+        }
     }
 }
 

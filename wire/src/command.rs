@@ -1,4 +1,4 @@
-//! The payloads of log entries. The bytes of a client's write are copied unchanged from its request into every log.
+//! The payloads of log entries. A client's write is copied from its request into every log. The leader may add its author.
 //!
 //! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table in docs/PROTOCOL.md follow from that.
 
@@ -7,12 +7,13 @@ use raft::{Index, NodeId};
 use crate::codec::{DecodeError, Field, Many, Reader, newtypes, read_list, write_list};
 pub use crate::key::{validate_key, validate_keys};
 use crate::lease::{LeaseOp, NewLease};
-pub use crate::level::{ClusterLevel, LEVEL_MAX};
+pub use crate::level::{ClusterLevel, LEVEL_MAX, OWNERS_LEVEL};
 use crate::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 use crate::lock::LockOp;
 pub use crate::member::{Announce, Member, MemberRole};
 use crate::reasons::RejectedReason;
 use crate::transaction::{Condition, KeyWrite, Transaction};
+use crate::user::Author;
 use crate::user::{TokenHash, UserOp};
 
 /// Version of the encoding of commands and memberships: the first byte of each.
@@ -60,6 +61,7 @@ macro_rules! operations {
                 match self {
                     $($(#[cfg(feature = $feature)])? Op::$op { .. } => [1 $(, $level)?][[1 $(, $level)?].len() - 1],)*
                     Op::Transaction(transaction) => transaction.level(),
+                    Op::User(UserOp::AddToken { .. } | UserOp::RevokeTokens { .. }) => OWNERS_LEVEL,
                     Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_) | Op::User(_) => 2,
                 }
             }
@@ -102,7 +104,7 @@ operations! {
         value: &'a [u8],
     } = 7 at 2,
     /// Writes the present value again, so that the key gets a new version. It exists to test a cluster of two versions.
-    Touch {} = 250 at 4 when "next-level",
+    Touch {} = 250 at 5 when "next-level",
 }
 
 encoded! {
@@ -143,6 +145,15 @@ encoded! {
             /// The hash of its token.
             token: TokenHash,
         } = 6,
+        /// A client's write with its author, who owns what it creates. The leader makes it from a `Write`. It exists from level 4 on.
+        WriteBy {
+            /// Who has sent it.
+            author: Author<'a>,
+            /// Identifies the call.
+            call: CallId,
+            /// The operation.
+            op: Op<'a>,
+        } = 7,
     }
 
     /// Identifies a call, which takes effect once, however often it is sent.
@@ -180,6 +191,15 @@ impl<'a> Op<'a> {
             Op::Transaction(transaction) => transaction.writes().len(),
             Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_) | Op::User(_) => 0,
             _ => 1,
+        }
+    }
+
+    /// Whether it may create a lease or a claim.
+    pub fn has_holder(&self) -> bool {
+        match self {
+            Op::Transaction(transaction) => transaction.writes().any(|write| Op::from(write).has_holder()),
+            Op::PutLeased { lease, .. } => matches!(lease, NewLease::Ttl { .. }),
+            op => matches!(op, Op::Lease(LeaseOp::Grant { .. }) | Op::Lock(LockOp::Claim { .. } | LockOp::Cache { .. })),
         }
     }
 
@@ -231,6 +251,16 @@ impl<'a> From<KeyWrite<'a>> for Op<'a> {
 }
 
 impl<'a> Command<'a> {
+    /// The parts of a client's write, in either form.
+    #[inline(always)]
+    pub fn into_write(self) -> Option<(Author<'a>, CallId, Op<'a>)> {
+        match self {
+            Command::Write { call, op } => Some((Author::default(), call, op)),
+            Command::WriteBy { author, call, op } => Some((author, call, op)),
+            _ => None,
+        }
+    }
+
     /// Appends the payload.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.push(COMMAND_VERSION);
@@ -467,8 +497,10 @@ mod tests {
         let mut out = Vec::new();
         let key = &bytes[..KEY_LEN_MAX];
         let value = &bytes[..VALUE_LEN_MAX];
-        encode_write(&CALL, &Op::Cas { key, expect: Expect::Value(value), value }, &mut out);
-        assert!(out.len() <= COMMAND_LEN_MAX && COMMAND_LEN_MAX - out.len() < 16, "{}", out.len());
+        let name = "n".repeat(crate::limits::NAME_LEN_MAX);
+        let op = Op::PutLeased { key, expect: Some(Expect::Value(value)), lease: NewLease::Ttl { ttl_ms: 100 }, value };
+        Command::WriteBy { author: Author { user: &name, host: &name }, call: CALL, op }.encode(&mut out);
+        assert!(out.len() <= COMMAND_LEN_MAX && COMMAND_LEN_MAX - out.len() < 32, "{}", out.len());
         out.clear();
         encode_write(&CALL, &Op::Cas { key: &bytes[..KEY_LEN_MAX + 1], expect: Expect::Value(&bytes), value: &bytes }, &mut out);
         // The rest is for the fields around a command in a request or an append.

@@ -106,7 +106,7 @@ fn the_tables_match_the_types() {
     compare!(Command<'_>, CallId, Op<'_>, Expect<'_>, Announce, Member);
     compare!(Transaction<'_>, transaction::Check<'_>, Condition<'_>, KeyWrite<'_>, client::WriteError);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
-    compare!(UserOp<'_>, Role, User, Grant, UserError);
+    compare!(UserOp<'_>, Role, User, Grant, UserError, crate::Credentials, crate::Author<'_>, crate::Holder);
     compare!(PeerFrame<'_>, raft::Message, raft::AppendOutcome, raft::ReadToken, raft::EntryId);
     assert!(mentioned.is_subset(&described), "types without a table: {:?}", mentioned.difference(&described));
 }
@@ -138,6 +138,8 @@ fn the_limits_match_the_code() {
         KEY_LEN_MAX,
         VALUE_LEN_MAX,
         COMMAND_LEN_MAX,
+        TOKENS_MAX,
+        CHANGED_VALUES_LEN_MAX,
         HELLO_BODY_LEN_MAX,
         WELCOME_BODY_LEN_MAX,
         FRAME_BODY_LEN_MAX,

@@ -24,6 +24,8 @@
 //! |   13 | `Progress`      | a part of a long frame has arrived; no body                       |
 //! |   14 | `Invitation`    | the answer of a node to a new member                              |
 //! |   15 | `Moved`         | the address of a member                                           |
+//! |   16 | `Forward`       | a client's request, for the leader |
+//! |   17 | `ForwardReply`  | the reply to it                    |
 //!
 //! After a length above the maximum or a wrong checksum the connection is closed: the start of the next frame is unknown.
 
@@ -330,7 +332,7 @@ mod tests {
             assert_eq!(frame(kind, b"abc"), expected, "{kind:?}");
         }
         assert_eq!(Kind::from_code(0), None);
-        assert_eq!(Kind::from_code(16), None);
+        assert_eq!(Kind::from_code(18), None);
     }
 
     #[test]
@@ -523,7 +525,7 @@ mod tests {
     #[test]
     fn a_frame_of_an_unknown_kind_is_skipped() {
         let mut bytes = Vec::new();
-        for code in [0, 16, 255] {
+        for code in [0, 18, 255] {
             encode_kind_and_body(&mut bytes, |out| out.extend([code, 1, 2, 3]));
         }
         bytes.extend(frame(Kind::Ping, b""));

@@ -93,6 +93,14 @@ const DISK_FULL: Rule = Rule { severity: Severity::Unfit, summary: "its disk is 
 const BEHIND: Rule = Rule { severity: Severity::Unfit, summary: "it is behind", next: &["wait for it: kvcli wait --all"] };
 const CUT_OFF: Rule = Rule { severity: Severity::Unfit, summary: "it cannot reach another voter", next: CHECK_LINKS };
 const MEMORY_FULL: Rule = Rule { severity: Severity::Refusing, summary: "its memory is full", next: FREE_MEMORY };
+const AUDIT_STALLED: Rule = Rule {
+    severity: Severity::Refusing,
+    summary: "it cannot write its audit log, and refuses writes once too many lines wait",
+    next: &[
+        "free space on the disk with the file of --audit-log; the node resumes automatically: df FILE",
+        "if it leads, let another member lead: kvcli transfer-leader",
+    ],
+};
 const CERTIFICATE_REFUSED: Rule =
     Rule { severity: Severity::Refusing, summary: "others refuse its certificate; its log says why", next: RENEW };
 const CERTIFICATE_EXPIRES: Rule = Rule { severity: Severity::Warning, summary: "its certificate expires soon", next: RENEW };
@@ -170,6 +178,9 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     }
     if BAD_DISK_REPAIRS <= setup.repairs {
         add(&BAD_DISK, Some(format!("{}: {} repairs in the last day", BAD_DISK.summary, setup.repairs)));
+    }
+    if setup.audit_stalled {
+        add(&AUDIT_STALLED, None);
     }
     if setup.copy_on_write {
         add(&COPY_ON_WRITE, None);

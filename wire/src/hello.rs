@@ -46,7 +46,7 @@ encoded! {
     pub enum Purpose {
         /// Heartbeats, votes, reads and acknowledgements.
         Control = 1,
-        /// Appends.
+        /// Appends, and forwarded requests with their replies.
         Entries = 2,
         /// Snapshots.
         Snapshot = 3,
@@ -100,6 +100,8 @@ encoded! {
         pub http_addr: String as Later<Address>,
         /// Its limit of memory for keys and values, in bytes. 0: its version is older than this field.
         pub max_data_bytes: u64 as Later<u64>,
+        /// The members that it knows. A node that lags learns from them which names are those of nodes.
+        pub members: Vec<MemberAddress> as Later<Vec<MemberAddress>>,
     }
 
     /// The answer to a new member's `Hello`: all that it needs to begin with an empty log.
@@ -306,6 +308,7 @@ mod tests {
             last_entry: EntryId { index: Index(6), term: Term(5) },
             http_addr: "h:3".into(),
             max_data_bytes: 7,
+            members: Vec::new(),
         }
     }
 
@@ -319,7 +322,7 @@ mod tests {
         0500 302e312e30 # version
         0100 0100 03000000 0400000000000000 # level, starts
         0500000000000000 0600000000000000 0500000000000000 # term, last entry
-        0300 683a33 0700000000000000"; // http addr, max data bytes
+        0300 683a33 0700000000000000 0000"; // http addr, max data bytes, members
 
     /// The body of the frame written by `encode`.
     fn body<T>(encode: impl FnOnce(&T, &mut Vec<u8>), message: &T) -> Vec<u8> {

@@ -11,8 +11,10 @@
 //! |    5 | a lease (8 bytes) and a `KeyImage`  | as those of type 3 |
 //! |    6 | a `ClaimImage`                      | by name and token  |
 //! |    7 | a `User`                            | by name            |
+//! |    8 | a user (name) and a `SessionImage`  | as those of type 2 |
+//! |    9 | a `HorizonImage`                    | by name            |
 //!
-//! Users come first, then sessions, then leases, then claims of locks, then keys. The head has the numbers of sessions and keys and the digest of the state, so a truncated or changed
+//! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys. The head has the numbers of sessions and keys and the digest of the state, so a truncated or changed
 //! image is recognised.
 //!
 //! A later level may add fields at the end of the head, and types of records, as level 2 did with leases and locks.
@@ -22,11 +24,11 @@ use byteorder::{ByteOrder, LE};
 use raft::{DiskId, Index, NodeId, Start};
 
 use crate::client::Written;
-use crate::codec::{Address, DecodeError, Field, Reader, Rest, decode, decode_start, read_list, write_list};
+use crate::codec::{Address, DecodeError, Field, Name, Reader, Rest, Trailing, decode, decode_start, read_list, write_list};
 use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
 use crate::lease::LeaseId;
 use crate::limits::{KEY_LEN_MAX, RECORD_LEN_MAX};
-use crate::user::User;
+use crate::user::{Holder, User};
 
 /// Version of the format. A node does not load another one.
 pub const IMAGE_VERSION: u8 = 3;
@@ -53,10 +55,12 @@ encoded! {
         pub formed: bool,
         /// Every member with its announcement, in order of ids.
         pub members: Vec<(Member, Option<Announce>)> as Members,
+        /// The names of the last members that were removed and not added again, the latest last.
+        pub removed: Vec<String> as Trailing<Vec<Name>>,
     }
 
     /// A lease.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct LeaseImage {
         /// Its id.
         pub id: LeaseId,
@@ -68,10 +72,12 @@ encoded! {
         pub renewed: Index,
         /// Whether it was granted with its keys, and is removed with the last of them.
         pub is_own: bool,
+        /// Who has made it.
+        pub holder: Holder as Trailing<Holder>,
     }
 
     /// A claim of a lock.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClaimImage<'a> {
         /// The log index of the claim.
         pub token: Index,
@@ -83,6 +89,8 @@ encoded! {
         pub cache: bool,
         /// The name of the lock.
         pub name: &'a [u8] as Key,
+        /// Who has made it.
+        pub holder: Holder as Trailing<Holder>,
     }
 
     /// A session with its kept replies.
@@ -98,6 +106,15 @@ encoded! {
         pub first_unanswered: u64,
         /// With their sequence numbers, in the order in which the calls ran.
         pub replies: Vec<(u64, Written)> as Replies,
+    }
+
+    /// A user whose sessions were evicted to make room.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct HorizonImage {
+        /// Its name.
+        pub user: String as Name,
+        /// An unknown session of it that was born at or below this index is refused.
+        pub horizon: Index,
     }
 
     /// A key with its value.
@@ -121,8 +138,10 @@ pub enum Record<'a> {
     Head(ImageHead),
     /// A user.
     User(User),
-    /// A session.
-    Session(SessionImage),
+    /// A session, with the name of its user. Empty: it has none.
+    Session(String, SessionImage),
+    /// The horizon of a user's sessions.
+    Horizon(HorizonImage),
     /// A lease.
     Lease(LeaseImage),
     /// A claim of a lock.
@@ -151,9 +170,19 @@ impl ImageHead {
 }
 
 impl SessionImage {
+    /// Appends the record. `user` owns the session, or is empty.
+    pub fn encode(&self, user: &str, out: &mut Vec<u8>) {
+        encode_record(out, if user.is_empty() { 2 } else { 8 }, |out| {
+            Trailing::<Name>::write(&user, out);
+            SessionImage::write(self, out);
+        });
+    }
+}
+
+impl HorizonImage {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 2, |out| SessionImage::write(self, out));
+        encode_record(out, 9, |out| HorizonImage::write(self, out));
     }
 }
 
@@ -198,7 +227,12 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             Some((&found, _)) => return Err(DecodeError::ImageVersion { found }),
             None => return Err(DecodeError::Truncated { what: "image version", offset: 0 }),
         },
-        2 => Record::Session(decode(body)?),
+        2 => Record::Session(String::new(), decode(body)?),
+        8 => {
+            let mut reader = Reader::new(body);
+            Record::Session(Name::read(&mut reader, "user")?, SessionImage::read(&mut reader, "session")?)
+        }
+        9 => Record::Horizon(decode(body)?),
         3 => Record::Key(None, decode(body)?),
         4 => Record::Lease(decode(body)?),
         6 => Record::Claim(decode(body)?),
@@ -234,7 +268,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     }
     let mut header = Reader::new(bytes);
     let (code, len) = (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
-    if !(1..=7).contains(&code) {
+    if !(1..=9).contains(&code) {
         return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
     }
     if len > RECORD_LEN_MAX {
@@ -349,6 +383,7 @@ mod tests {
             level: ClusterLevel::first(),
             formed: true,
             members,
+            removed: Vec::new(),
         }
     }
 
@@ -365,14 +400,20 @@ mod tests {
 
     const KEY: KeyImage<'static> = KeyImage { key: b"k", value: b"val", version: 3, modified: Index(9) };
 
-    const LEASE: LeaseImage =
-        LeaseImage { id: LeaseId(std::num::NonZeroU64::new(8).unwrap()), ttl_ms: 5, end_ms: 6, renewed: Index(9), is_own: true };
+    const LEASE: LeaseImage = LeaseImage {
+        id: LeaseId(std::num::NonZeroU64::new(8).unwrap()),
+        ttl_ms: 5,
+        end_ms: 6,
+        renewed: Index(9),
+        is_own: true,
+        holder: Holder { user: String::new(), host: String::new(), since_ms: 0 },
+    };
 
     #[test]
     fn the_bytes_of_each_record_are_fixed_for_ever() {
         let (mut h, mut s, mut k) = (Vec::new(), Vec::new(), Vec::new());
         head().encode(&mut h);
-        session().encode(&mut s);
+        session().encode("", &mut s);
         KEY.encode(None, &mut k);
         assert_eq!(
             h,
@@ -395,11 +436,11 @@ mod tests {
         LEASE.encode(&mut k);
         assert_eq!(k, hex("04 21000000 0800000000000000 0500000000000000 0600000000000000 0900000000000000 01"));
         k.clear();
-        ClaimImage { token: Index(7), lease: LEASE.id, shared: true, cache: false, name: b"k" }.encode(&mut k);
+        ClaimImage { token: Index(7), lease: LEASE.id, shared: true, cache: false, name: b"k", holder: Holder::default() }.encode(&mut k);
         assert_eq!(k, hex("06 17000000 0700000000000000 0800000000000000 01 00 01000000 6b"));
         k.clear();
         let grant = crate::Grant { role: crate::Role::Write, prefix: b"k".to_vec() };
-        User { name: "u".to_owned(), token: None, grants: vec![grant] }.encode(&mut k);
+        User { name: "u".to_owned(), tokens: Vec::new(), grants: vec![grant] }.encode(&mut k);
         assert_eq!(k, hex("07 0e000000 0100 75 00 01000000 02 01000000 6b"));
     }
 
@@ -407,7 +448,7 @@ mod tests {
     fn records_are_decoded_in_order_and_an_incomplete_one_waits_for_more() {
         let mut bytes = Vec::new();
         head().encode(&mut bytes);
-        session().encode(&mut bytes);
+        session().encode("", &mut bytes);
         LEASE.encode(&mut bytes);
         KEY.encode(Some(LEASE.id), &mut bytes);
         let (mut at, mut found) = (0, Vec::new());
@@ -419,7 +460,10 @@ mod tests {
             found.push(record);
             at += len;
         }
-        assert_eq!(found, [Record::Head(head()), Record::Session(session()), Record::Lease(LEASE), Record::Key(Some(LEASE.id), KEY)]);
+        assert_eq!(
+            found,
+            [Record::Head(head()), Record::Session(String::new(), session()), Record::Lease(LEASE), Record::Key(Some(LEASE.id), KEY)]
+        );
     }
 
     #[test]
@@ -438,31 +482,32 @@ mod tests {
 
     #[test]
     fn invalid_records_are_refused_with_a_reason() {
-        assert!(matches!(decode_record(&[9, 0, 0, 0, 0]), Err(DecodeError::Unknown { what: "record type", .. })));
+        assert!(matches!(decode_record(&[99, 0, 0, 0, 0]), Err(DecodeError::Unknown { what: "record type", .. })));
         assert!(matches!(decode_record(&[1, 0, 0, 0, 0xff]), Err(DecodeError::TooLong { what: "record length", .. })));
         assert!(matches!(decode_record(&[1, 1, 0, 0, 0, 1]), Err(DecodeError::ImageVersion { found: 1 })));
     }
 
     proptest! {
-        #[test]
-        fn any_bytes_are_decoded_or_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7) {
-            let _ = decode_record(&bytes);
-            let mut framed = vec![code];
-            framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
-            framed.extend_from_slice(&bytes);
-            if let Ok(Some((record, len))) = decode_record(&framed) {
-                let mut again = Vec::new();
-                match record {
-                    Record::Head(head) => head.encode(&mut again),
-                    Record::Session(session) => session.encode(&mut again),
-                    Record::Key(lease, key) => key.encode(lease, &mut again),
-                    Record::Lease(lease) => lease.encode(&mut again),
-                    Record::Claim(claim) => claim.encode(&mut again),
-                    Record::User(user) => user.encode(&mut again),
+            #[test]
+            fn any_bytes_are_decoded_or_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7) {
+                let _ = decode_record(&bytes);
+                let mut framed = vec![code];
+                framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
+                framed.extend_from_slice(&bytes);
+                if let Ok(Some((record, len))) = decode_record(&framed) {
+                    let mut again = Vec::new();
+                    match record {
+                        Record::Head(head) => head.encode(&mut again),
+                        Record::Session(user, session) => session.encode(&user, &mut again),
+    Record::Horizon(horizon) => horizon.encode(&mut again),
+                        Record::Key(lease, key) => key.encode(lease, &mut again),
+                        Record::Lease(lease) => lease.encode(&mut again),
+                        Record::Claim(claim) => claim.encode(&mut again),
+                        Record::User(user) => user.encode(&mut again),
+                    }
+                    // An announced address that equals the initial one may be included. Everything else has only one encoding.
+                    prop_assert!(again == framed[..len] || code == 1);
                 }
-                // An announced address that equals the initial one may be included. Everything else has only one encoding.
-                prop_assert!(again == framed[..len] || code == 1);
             }
         }
-    }
 }

@@ -30,9 +30,36 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
+/// The members of a sorted set that are prefixes of `key`, the longest first. `floor` returns the greatest member at or before its argument, with its value.
+///
+/// Each search shortens the key, so the work does not grow with the number of unrelated members.
+pub fn prefixes_of<'a, T>(key: &[u8], floor: impl Fn(&[u8]) -> Option<(&'a [u8], T)>) -> impl Iterator<Item = (&'a [u8], T)> {
+    let mut len = Some(key.len());
+    std::iter::from_fn(move || {
+        loop {
+            let (member, value) = floor(&key[..len?])?;
+            if key.starts_with(member) {
+                len = member.len().checked_sub(1);
+                return Some((member, value));
+            }
+            len = Some(member.iter().zip(key).take_while(|(one, other)| one == other).count());
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn all_prefixes_of_a_key_are_found_the_longest_first() {
+        let words = ["", "a", "aa", "aab", "ab", "abb", "b", "ba"].map(str::as_bytes);
+        for (chosen, key) in (0..=u8::MAX).flat_map(|chosen| words.map(|key| (chosen, key))) {
+            let set = || (0..words.len()).rev().filter(|place| chosen >> place & 1 == 1).map(|place| (words[place], ()));
+            let found = prefixes_of(key, |key| set().find(|(member, ())| *member <= key));
+            assert!(found.eq(set().filter(|(member, ())| key.starts_with(member))), "{chosen:b} {key:?}");
+        }
+    }
 
     #[test]
     fn the_range_of_a_prefix_ends_before_the_next_key_without_it() {

@@ -32,11 +32,15 @@ pub enum Kind {
     Invitation = 14,
     /// The new address of a member.
     Moved = 15,
+    /// A client's request, which a follower passes to the leader.
+    Forward = 16,
+    /// The reply to it.
+    ForwardReply = 17,
 }
 
 impl Kind {
     /// All kinds in order of their codes.
-    pub const ALL: [Kind; 15] = [
+    pub const ALL: [Kind; 17] = [
         Kind::Hello,
         Kind::Welcome,
         Kind::PeerWelcome,
@@ -52,6 +56,8 @@ impl Kind {
         Kind::Progress,
         Kind::Invitation,
         Kind::Moved,
+        Kind::Forward,
+        Kind::ForwardReply,
     ];
 
     pub(crate) fn from_code(code: u8) -> Option<Kind> {

@@ -3,7 +3,10 @@
 use crate::codec::Version;
 
 /// The highest level that this program supports. An operation or a format that older programs do not know needs a new one.
-pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 4 } else { 3 };
+pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 5 } else { 4 };
+
+/// From this level on, sessions, leases and claims have owners, and a user may have several tokens. Programs that support it accept forwarded requests.
+pub const OWNERS_LEVEL: u16 = 4;
 
 encoded! {
     /// What all members may use: operations, formats, and how the digest of the state is computed.

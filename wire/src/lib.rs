@@ -64,8 +64,8 @@ pub use client::{
 };
 pub use codec::DecodeError;
 pub use command::{
-    Announce, CallId, ClusterLevel, Command, Expect, LEVEL_MAX, Member, MemberRole, Op, SessionId, decode_membership, encode_membership,
-    encode_write, validate_key, validate_keys,
+    Announce, CallId, ClusterLevel, Command, Expect, LEVEL_MAX, Member, MemberRole, OWNERS_LEVEL, Op, SessionId, decode_membership,
+    encode_membership, encode_write, validate_key, validate_keys,
 };
 /// The checksum of frames: CRC-32C.
 pub use crc32c::crc32c as checksum;
@@ -74,7 +74,7 @@ pub use hello::{
     Hello, Invitation, MemberAddress, PeerHello, Purpose, Refused, RefusedReason, Welcome, decode_hello, decode_invitation,
     decode_peer_welcome, decode_welcome, encode_hello, encode_invitation, encode_peer_welcome, encode_refused, encode_welcome,
 };
-pub use key::prefix_end;
+pub use key::{prefix_end, prefixes_of};
 pub use kind::Kind;
 pub use lease::{KeyLease, LeaseId, LeaseOp, LeaseStatus, NewLease};
 pub use lock::{ClaimState, LockClaim, LockOp};
@@ -84,5 +84,5 @@ pub use peer::{PeerFrame, decode_peer, encode_peer, encode_ping, encode_pong, en
 pub use reasons::{BusyReason, RejectedReason};
 pub use status::{MemberStatus, NodeStatus, RoleName};
 pub use transaction::{Condition, KeyWrite, OwnedTransaction, Transaction};
-pub use user::{AccessToken, Grant, Role, TokenHash, User, UserError, UserOp};
+pub use user::{AccessToken, Author, Credentials, Grant, Holder, Role, TokenHash, User, UserError, UserOp};
 pub use watch::{Change, ChangeKind, Watch};

@@ -32,7 +32,7 @@ pub const ENDED_PER_ENTRY_MAX: usize = 128;
 /// Leases in one reply.
 pub const LEASES_PER_PAGE_MAX: usize = 1024;
 /// Longest valid command, in bytes: a cas that expects the longest value and writes one, with its fixed fields.
-pub const COMMAND_LEN_MAX: usize = KEY_LEN_MAX + 2 * VALUE_LEN_MAX + 64;
+pub const COMMAND_LEN_MAX: usize = KEY_LEN_MAX + 2 * VALUE_LEN_MAX + 2 * NAME_LEN_MAX + 96;
 /// Longest record of a snapshot's content, in bytes: the longest key and value, with fixed fields. Sessions and members are shorter.
 pub const RECORD_LEN_MAX: usize = KEY_LEN_MAX + VALUE_LEN_MAX + 64;
 /// Longest body of a frame, in bytes. It is longer than the longest command, so that a slightly too long one gets a reply instead of a closed
@@ -59,6 +59,10 @@ pub const VERSION_LEN_MAX: usize = 64;
 pub const MESSAGE_LEN_MAX: usize = 1024;
 /// Longest token of a user, in bytes.
 pub const TOKEN_LEN_MAX: usize = 256;
+/// Valid tokens of one user.
+pub const TOKENS_MAX: usize = 8;
+/// Stored values that the appends and increments of one transaction change, in bytes. They may have to be read or copied.
+pub const CHANGED_VALUES_LEN_MAX: usize = 16 << 20;
 /// All users with their roles, encoded, in bytes. They fit into one reply, and a snapshot copies them at once.
 pub const USERS_LEN_MAX: usize = 1 << 20;
 /// Members of a cluster, including learners.

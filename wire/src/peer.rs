@@ -5,11 +5,13 @@ use raft::{
     ReadToken, TERM_AND_INDEX_LIMIT, Term,
 };
 
+use crate::client::{Reply, Request};
 use crate::codec::{Address, DecodeError, Field, Reader, Rest, Variants};
 use crate::frame::{Frame, encode_frame, encode_kind_and_body};
 use crate::hello::Purpose;
 use crate::kind::Kind;
 use crate::limits::SNAPSHOT_CHUNK_LEN_MAX;
+use crate::user::Credentials;
 
 encoded! {
     /// A frame between nodes, after the greeting. The codes are those of `Kind`.
@@ -68,6 +70,22 @@ encoded! {
             /// Its address for peers.
             peer_addr: String as Address,
         } = 15,
+        /// A client's request that needs the leader, on the *entries* connection. It is never passed on again.
+        Forward {
+            /// Chosen by the follower.
+            id: u64,
+            /// Those of the client. The leader looks its user up.
+            credentials: Credentials,
+            /// As the client has sent it.
+            request: Request<'a>,
+        } = 16,
+        /// The leader's reply, on the *entries* connection.
+        ForwardReply {
+            /// That of the request.
+            id: u64,
+            /// For the client.
+            reply: Reply,
+        } = 17,
     }
 
     extern enum Message {
@@ -127,6 +145,7 @@ impl PeerFrame<'_> {
         match self {
             PeerFrame::Raft { message, .. } => Purpose::of_message(message),
             PeerFrame::SnapshotChunk { .. } => Purpose::Snapshot,
+            PeerFrame::Forward { .. } | PeerFrame::ForwardReply { .. } => Purpose::Entries,
             _ => Purpose::Control,
         }
     }
@@ -137,6 +156,7 @@ impl PeerFrame<'_> {
             PeerFrame::Raft { message, .. } => message.highest().0,
             PeerFrame::SnapshotFetch { last, .. } | PeerFrame::SnapshotChunk { last, .. } => last.term,
             PeerFrame::Ping | PeerFrame::Pong | PeerFrame::Progress | PeerFrame::StateDigest { .. } | PeerFrame::Moved { .. } => Term(0),
+            PeerFrame::Forward { .. } | PeerFrame::ForwardReply { .. } => Term(0),
         }
     }
 }
@@ -191,7 +211,9 @@ pub fn decode_peer(frame: Frame<'_>) -> Result<PeerFrame<'_>, DecodeError> {
     let mut reader = Reader::new(frame.body);
     let wrong_kind = DecodeError::WrongKind { expected: Kind::Raft, found: frame.kind };
     let mut peer_frame = PeerFrame::read_variant(frame.kind as u8, &mut reader)?.ok_or(wrong_kind)?;
-    reader.finish()?;
+    if frame.kind != Kind::ForwardReply {
+        reader.finish()?; // a later version may add fields to a reply
+    }
     match &mut peer_frame {
         PeerFrame::Raft { message, entries } => {
             let offset = frame.body.len() - entries.len();

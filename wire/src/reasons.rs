@@ -9,7 +9,7 @@ encoded! {
         Other = 0,
         /// Too many proposed bytes are not committed yet.
         Uncommitted = 1,
-        /// Too many requests are pending.
+        /// Too many requests are pending, of this user or of all.
         Waiting = 2,
         /// Keys and values have reached `--max-data-bytes`. Deletes still work.
         Full = 3,
@@ -21,6 +21,8 @@ encoded! {
         Changing = 6,
         /// Others wait to write keys that clients cache. No such claim is renewed, and no new one made.
         Unwanted = 7,
+        /// Too many lines wait to be written to the audit log.
+        Audit = 8,
     }
 
     /// Why a request is refused for ever.
@@ -42,7 +44,7 @@ encoded! {
         /// The operation is above the level of the cluster.
         Level = 6,
         /// More than `KEYS_MAX` keys, checks or writes; keys of more than `KEYS_LEN_MAX` bytes to read, or values of more than `VALUES_LEN_MAX`; or a
-        /// transaction of more than `TRANSACTION_LEN_MAX` bytes.
+        /// transaction of more than `TRANSACTION_LEN_MAX` bytes, or one that changes more than `CHANGED_VALUES_LEN_MAX`.
         TooLarge = 7,
         /// The transaction writes a key twice.
         KeyWrittenTwice = 8,

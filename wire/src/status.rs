@@ -119,6 +119,8 @@ encoded! {
         pub damage: String as Later<Explanation>,
         /// Whether it has lost entries, and needs them from a leader.
         pub refilling: bool as Later<bool>,
+        /// Whether lines have waited for seconds to be written to its audit log.
+        pub audit_stalled: bool as Later<bool>,
     }
 
     /// A member, as this node knows it.
@@ -238,6 +240,7 @@ mod tests {
                 refilling: true,
                 copy_on_write: true,
                 unreached: vec![NodeId(27)],
+                audit_stalled: false,
             }),
         }
     }
@@ -260,7 +263,7 @@ mod tests {
                 1500000000000000 0100 6e 01 0000 0100 70 00 01 01 1600000000000000
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
                 01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 1b00000000000000 # setup
-                00 0200000000000000 0100 78 01 # scrub, repairs, damage, refilling"
+                00 0200000000000000 0100 78 01 00 # scrub, repairs, damage, refilling, audit"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -276,8 +279,8 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 58; // without the setup
-        for len in (0..bytes.len()).filter(|len| ![0, 34, 35, 45, 46, 54, 57].map(|known| earlier + known).contains(len)) {
+        let earlier = bytes.len() - 59; // without the setup
+        for len in (0..bytes.len()).filter(|len| ![0, 34, 35, 45, 46, 54, 57, 58].map(|known| earlier + known).contains(len)) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }
         assert_eq!(NodeStatus::decode(&bytes[..earlier]), Ok(NodeStatus { setup: None, ..status(RoleName::Leader) }));

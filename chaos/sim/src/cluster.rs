@@ -360,7 +360,8 @@ impl Cluster {
 
     /// Passes a command to this node only, and does not wait. `None`: it is not the leader, or accepts no writes now.
     pub fn propose_no_wait(&mut self, node: usize, value: &[u8]) -> Option<Proposal> {
-        if self.world.is_paused(node) {
+        // A follower would forward it.
+        if self.world.is_paused(node) || self.world.hosts[node].process.as_ref().is_none_or(|node| !node.raft().is_leader()) {
             return None;
         }
         let session = SessionId(self.world.rng.u128(..));

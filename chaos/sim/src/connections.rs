@@ -3,7 +3,7 @@
 
 use clerk::Reason;
 use clerk::core::ConnectionId;
-use kvnode::{ClientId, Credentials};
+use kvnode::ClientId;
 use wire::client::Reply;
 use wire::hello::Hello;
 use wire::limits::FRAME_BODY_LEN_MAX;
@@ -13,6 +13,7 @@ use crate::cluster::NOBODY;
 use crate::connection::{Connection, Input, Pipe};
 use crate::environment::Source;
 use crate::event::{Event, Wire};
+use crate::hostile::{OTHERS, credentials};
 use crate::trace::tell;
 use crate::words::{ShowReply, ShowRequest};
 use crate::world::World;
@@ -96,7 +97,7 @@ impl World {
         let (Wire::ConnectRequest(number) | Wire::Connected(number) | Wire::Up(number) | Wire::Down(number) | Wire::Over(number)) = event;
         let Some(connection) = self.clerks.connections.get(number) else { return };
         let (clerk, node) = (connection.clerk, connection.node);
-        let is_cut = !self.calm && self.clerks.is_cut(clerk, node);
+        let is_cut = !self.calm && (self.clerks.is_cut(clerk, node) || self.is_hidden_leader(clerk, node));
         // While a majority must serve, clerks reach only its nodes.
         if is_cut || !self.core.contains(&node) {
             // Neither side notices the loss: the event is repeated later.
@@ -110,6 +111,12 @@ impl World {
             Wire::Down(_) => self.flow_down(number),
             Wire::Over(_) => self.tell_over(number),
         }
+    }
+
+    /// Where clients have faults, every fourth reaches only followers.
+    fn is_hidden_leader(&self, clerk: u64, node: usize) -> bool {
+        let leads = self.hosts[node].process.as_ref().is_some_and(|node| node.raft().is_leader());
+        leads && clerk.is_multiple_of(4) && self.plan.workload.fault_every_us.is_some() && self.clerks.hired.contains(&clerk)
     }
 
     fn connect_requested(&mut self, number: u64) {
@@ -207,7 +214,7 @@ impl World {
             let Ok(Hello::Client { cluster_id, .. }) = wire::decode_hello(frame) else { panic!("a clerk greets as one") };
             let Some(running) = &mut self.hosts[node].process else { return };
             let welcome =
-                running.client_greeted(ClientId(number), cluster_id, Credentials::default()).expect("there is only one cluster here");
+                running.client_greeted(ClientId(number), cluster_id, credentials(OTHERS)).expect("there is only one cluster here");
             let mut answer = Vec::new();
             wire::encode_welcome(&welcome, &mut answer);
             self.send_down(number, answer);

@@ -122,6 +122,8 @@ pub(crate) enum Event {
     },
     /// The operator takes the next step of a change of the members.
     Operator,
+    /// The hostile user sends its next requests.
+    Hostile,
 }
 
 /// Events of the clients.

@@ -145,7 +145,7 @@ impl World {
                 };
                 must!(is_true, "a lock has the holder that is named", "{call}: {state:?}, and it is {holds:?}");
             }
-            Ok(Answer::Status(_) | Answer::Leases { .. } | Answer::Locks { .. } | Answer::Users(_)) => {}
+            Ok(Answer::Status(_) | Answer::Leases { .. } | Answer::Locks { .. } | Answer::Users(_) | Answer::Caller { .. }) => {}
             Err(ClerkError::Unknown { .. }) => {
                 report.unknown += 1;
                 // The operator may switch off a removed node that has just taken the write. A session that began at its old state may have expired.
@@ -326,11 +326,16 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             | Ask::Leases { .. }
             | Ask::WaitLock { .. }
             | Ask::Locks { .. }
-            | Ask::Users,
+            | Ask::Users
+            | Ask::WhoAmI,
             _,
         ) => return None,
         (Ask::Get { key }, _) if is_leased(key) => return None,
-        (Ask::Scan(_), Some(Ok(Answer::Page { page, .. }))) if page.items.iter().any(|item| is_leased(&item.key)) => return None,
+        (Ask::Scan(_), Some(Ok(Answer::Page { page, .. })))
+            if page.items.iter().any(|item| is_leased(&item.key) || item.key.starts_with(crate::hostile::PREFIX)) =>
+        {
+            return None;
+        }
         (Ask::Get { key }, Some(Ok(Answer::Value { value, position }))) => {
             let answer = Told::Value(value.as_ref().map(|value| as_read(key, &value.value)));
             let version = value.as_ref().map_or(0, |value| value.version);

@@ -327,6 +327,12 @@ impl Ledger {
         Index(self.entries.len() as u64)
     }
 
+    /// The user that has sent the write at `position`.
+    pub(crate) fn author_at(&self, position: Index) -> Option<&str> {
+        let (entry, _) = self.entries.get(place(position))?;
+        Command::decode(&entry[ENTRY_HEADER_LEN..]).ok()?.into_write().map(|(author, ..)| author.user)
+    }
+
     /// The write that took effect at `position`.
     pub(crate) fn identity_at(&self, position: Index) -> Option<Identity> {
         let place = usize::try_from(position.0.checked_sub(1)?).expect("a short log");
@@ -350,7 +356,7 @@ fn write_in(entry: &[u8]) -> Option<(Identity, Op<'_>)> {
         return None;
     }
     match Command::decode(&entry[ENTRY_HEADER_LEN..]).expect("what was applied is a command") {
-        Command::Write { call, op } => Some(((call.session, call.seq), op)),
+        Command::Write { call, op } | Command::WriteBy { call, op, .. } => Some(((call.session, call.seq), op)),
         Command::Announce(_) | Command::SetLevel(_) | Command::Expire | Command::EndCaches { .. } | Command::AddAdmin { .. } => None,
     }
 }

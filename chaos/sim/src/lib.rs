@@ -33,6 +33,7 @@ mod follower; // clients that follow keys
 mod former; // the cluster that was lost
 mod history; // the results of all calls, for the checker
 mod host; // a machine
+mod hostile; // a user who tries to harm the others
 mod hosts; // starts, drives and kills processes
 mod identity; // the identity of a write
 mod leases; // leases, and which keys go with them

@@ -153,7 +153,7 @@ impl World {
         self.network.connection(from, to, purpose).open(to_incarnation);
         let event = self.network.peer_links(from, to)[purpose].greeted(Incarnation(to_incarnation), now);
         self.report_peer_event(from, to, event);
-        self.pass_input(from, Source::Peer, |node| node.link_opened(purpose));
+        self.pass_input(from, Source::Peer, |node| node.link_opened(to_id, purpose));
         let now = self.hosts[to].clock.instant(self.now_us);
         self.network.peer_links(to, from).peer_dialled(now);
         self.serve_links(to);
@@ -211,7 +211,7 @@ impl World {
         self.report.effects[Effect::SilentPeer] += u64::from(was_up && end == Disconnect::Silent);
         self.report.breaks += u64::from(was_up && purpose == Purpose::Entries);
         let member = self.hosts[peer].identity.node;
-        self.pass_input(node, Source::Peer, |node| node.messages_lost(member, purpose));
+        self.pass_input(node, Source::Peer, |node| node.link_closed(member, purpose));
         if was_up {
             tell!(self, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
         }

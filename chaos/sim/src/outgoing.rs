@@ -38,6 +38,8 @@ pub(crate) struct SentFrame {
     pub(crate) purpose: Purpose,
     /// It is a reply.
     pub(crate) is_answer: bool,
+    /// It relies on TCP to arrive once at most. All other frames may be duplicated or replayed.
+    pub(crate) arrives_once: bool,
     pub(crate) frame: Rc<[u8]>,
 }
 
@@ -88,7 +90,7 @@ impl Outbox for Outgoing<'_> {
         let purpose = Purpose::of_message(message);
         let vote = Vote::of(self.node, to, message);
         let sent = self.now();
-        sent.frames.push(SentFrame { to, purpose, is_answer: is_answer(message), frame });
+        sent.frames.push(SentFrame { to, purpose, is_answer: is_answer(message), arrives_once: false, frame });
         sent.votes.extend(vote);
         sent.asks |= matches!(message, Message::ReadIndex { .. });
         if let Some(leads) = leads(message).filter(|leads| sent.leads.last() != Some(leads)) {
@@ -101,7 +103,11 @@ impl Outbox for Outgoing<'_> {
         wire::peer::encode_peer(frame, self.bytes);
         let bytes = self.bytes.as_slice().into();
         let purpose = frame.purpose();
-        self.now().frames.push(SentFrame { to, purpose, is_answer: purpose == Purpose::Snapshot, frame: bytes });
+        self.now().frames.push(SentFrame { to, purpose, is_answer: purpose == Purpose::Snapshot, arrives_once: false, frame: bytes });
+    }
+
+    fn forward(&mut self, to: NodeId, frame: &[u8]) {
+        self.now().frames.push(SentFrame { to, purpose: Purpose::Entries, is_answer: false, arrives_once: true, frame: frame.into() });
     }
 
     fn flush(&mut self) {

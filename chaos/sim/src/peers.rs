@@ -48,6 +48,7 @@ impl World {
                 (Posted::InTransit(..), Some(conditions)) => (conditions.delays(sent.is_answer, &mut self.rng), false),
                 (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
             };
+            let delays = if sent.arrives_once { [delays[0], None] } else { delays };
             if is_lost {
                 self.report.effects[Effect::LostMessage] += 1;
                 tell!(self, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&sent.frame));
@@ -68,7 +69,9 @@ impl World {
                 is_old: false,
                 frame: sent.frame,
             };
-            self.network.keep(&packet);
+            if !sent.arrives_once {
+                self.network.keep(&packet);
+            }
             if let [Some(delay_us), None] = delays {
                 self.tell_progress(&packet, delay_us);
             }
@@ -78,6 +81,7 @@ impl World {
         }
         for (client, request_id, reply) in part.replies {
             self.check_reply(node, client, request_id, &reply);
+            self.check_hostile(client, request_id, &reply);
             self.answer(client, request_id, &reply);
         }
     }

@@ -136,7 +136,7 @@ impl Plan {
     pub fn draw(seed: u64, node_count: usize, profile: Profile) -> Plan {
         let mut rng = stream(seed, "kinds");
         let kinds: BTreeSet<FaultKind> = FaultKind::ALL.into_iter().filter(|kind| rng.u32(0..100) < profile.chance(*kind)).collect();
-        let is_calm = matches!(profile, Profile::Calm | Profile::Large);
+        let is_calm = matches!(profile, Profile::Calm | Profile::Large | Profile::Hostile);
         let has = |kind: FaultKind| kinds.contains(&kind);
 
         let mut rng = stream(seed, "workload");
@@ -163,6 +163,13 @@ impl Plan {
                 calls_per_s: rng.u64(40..=120),
                 fault_every_us: Some(rng.u64(50_000..400_000)),
                 ..workload
+            },
+            Profile::Hostile => Workload {
+                calls_per_s: rng.u64(40..=120),
+                weights: Weights { lease: 40, ..workload.weights },
+                write_us_max: kinds.is_empty().then_some(3_000_000),
+                timeouts: clerk::core::Timeouts::default(),
+                ..workload.calm()
             },
             Profile::Sizes => workload.of_every_size(),
             _ => workload,
@@ -249,6 +256,7 @@ impl Plan {
         let mut rng = stream(seed, "scale");
         match profile {
             Profile::Large => plan.make_large(&mut rng),
+            Profile::Hostile => plan.workload.bounds = Bounds { sessions_max: 48, page_bytes_max: 500, ..Bounds::default() },
             Profile::Calm | Profile::Sizes => {}
             _ => {
                 if rng.bool() {

@@ -37,10 +37,12 @@ pub enum Profile {
     Damage,
     /// Steady overwrites of a large state. At most one node lacks space or is stopped, and every write must be done in time.
     Large,
+    /// A user with one prefix sends whatever may harm the others, before and after its removal. Without other faults, none of them may be refused.
+    Hostile,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 14] = [
+    pub const ALL: [Profile; 15] = [
         Profile::Default,
         Profile::Calm,
         Profile::Network,
@@ -55,6 +57,7 @@ impl Profile {
         Profile::Storm,
         Profile::Damage,
         Profile::Large,
+        Profile::Hostile,
     ];
 
     /// The name on the command line.
@@ -74,6 +77,7 @@ impl Profile {
             Profile::Storm => "storm",
             Profile::Damage => "damage",
             Profile::Large => "large",
+            Profile::Hostile => "hostile",
         }
     }
 
@@ -106,6 +110,8 @@ impl Profile {
                 Wipes | Replacements | Removals | Recoveries => rarely,
                 _ => usual,
             },
+            Profile::Hostile if matches!(kind, Kills | Cuts | Pauses) => rarely,
+            Profile::Hostile => 0,
             Profile::Storm => 100,
             Profile::Network if is_networks => 80,
             Profile::Network => {

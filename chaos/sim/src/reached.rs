@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-pub const RARE_PATHS: [&str; 53] = [
+pub const RARE_PATHS: [&str; 55] = [
     // Elections.
     "a leader steps down after a slow sync",
     "a leader that no majority answers steps down",
@@ -49,6 +49,8 @@ pub const RARE_PATHS: [&str; 53] = [
     "a torn batch is truncated at start",
     "a wiped disk is refused",
     // Calls.
+    "a forwarded request gets no reply",
+    "a request is forwarded",
     "a follower begins again since its position is gone",
     "a follower begins again since its scan is lost",
     "a lease ends although nobody writes",

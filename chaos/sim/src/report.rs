@@ -6,6 +6,8 @@ use crate::reached::Reached;
 /// Counters of a run. They show whether the run has tested anything.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Report {
+    /// Requests of the hostile user that were done, denied, and refused as busy.
+    pub hostile: [u64; 3],
     pub seed: u64,
     /// Virtual time, microseconds.
     pub simulated_us: u64,

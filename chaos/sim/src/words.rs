@@ -48,6 +48,8 @@ impl fmt::Display for ShowFrame<'_> {
                 write!(f, "snapshot {last} bytes {offset} to {} of {file_len}", offset + bytes.len() as u64)
             }
             PeerFrame::StateDigest { index, digest } => write!(f, "digest of {index} is {digest:016x}"),
+            PeerFrame::Forward { request, .. } => write!(f, "forwards {}", ShowRequest(request)),
+            PeerFrame::ForwardReply { reply, .. } => write!(f, "for a client: {}", ShowReply(reply)),
             PeerFrame::Moved { node, peer_addr, .. } => write!(f, "{node} is at {peer_addr}"),
         }
     }
@@ -62,10 +64,16 @@ impl fmt::Display for ShowRequest<'_> {
             Request::Write { command } => match Command::decode(command) {
                 Ok(Command::Write { call, op }) => write!(f, "{}, {}", ShowOp(&op), Named((call.session, call.seq))),
                 Ok(
-                    Command::Announce(_) | Command::SetLevel(_) | Command::Expire | Command::EndCaches { .. } | Command::AddAdmin { .. },
+                    Command::Announce(_)
+                    | Command::SetLevel(_)
+                    | Command::Expire
+                    | Command::WriteBy { .. }
+                    | Command::EndCaches { .. }
+                    | Command::AddAdmin { .. },
                 )
                 | Err(_) => f.write_str("what no client writes"),
             },
+            Request::WhoAmI => f.write_str("whoami"),
             Request::Get { key } => write!(f, "get {}", shown(key)),
             Request::GetStale { key } => write!(f, "get {} --stale", shown(key)),
             Request::GetMany { stale, keys } => {

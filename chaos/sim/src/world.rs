@@ -15,6 +15,7 @@ use crate::cluster::Conditions;
 use crate::event::{Death, Event};
 use crate::former::Former;
 use crate::host::Host;
+use crate::hostile::Hostile;
 use crate::network::Network;
 use crate::pending_change::PendingChange;
 use crate::plan::Plan;
@@ -46,6 +47,7 @@ pub(crate) struct World {
     /// The messages between nodes so far.
     pub(crate) traffic: Traffic,
     pub(crate) clerks: Clerks,
+    pub(crate) hostile: Option<Hostile>,
     pub(crate) checker: Checker,
     pub(crate) trace: Trace,
     pub(crate) report: Report,
@@ -88,6 +90,7 @@ impl World {
             sent: Vec::new(),
             traffic: Traffic::default(),
             clerks: Clerks::new(plan.seed),
+            hostile: None,
             checker: Checker::default(),
             trace: Trace::new(plan.node_count),
             report,
@@ -107,6 +110,7 @@ impl World {
         }
         world.plan_faults();
         world.start_workload();
+        world.start_hostile();
         world
     }
 
@@ -189,6 +193,7 @@ impl World {
             Event::TemporaryQualityEnds { from, to, number } => self.network.clear_temporary_quality(from, to, number),
             Event::KillAgain { node } => self.kill_again(node),
             Event::Operator => self.operate(),
+            Event::Hostile => self.attack(),
         }
     }
 }

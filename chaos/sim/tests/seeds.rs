@@ -207,6 +207,14 @@ fn overwrites_of_a_large_state_are_done_in_time_while_a_majority_is_healthy() {
 }
 
 #[test]
+fn a_hostile_user_harms_no_other() {
+    let reports: Vec<_> = (1..=12).map(|seed| run(&Plan::draw(seed, 3, Profile::Hostile))).collect();
+    for (place, what) in ["done", "denied", "busy"].into_iter().enumerate() {
+        assert!(reports.iter().any(|report| report.hostile[place] > 0), "inconclusive: none of its requests was {what}");
+    }
+}
+
+#[test]
 fn a_leader_at_its_limit_of_memory_hands_over_to_a_majority_with_higher_limits() {
     let hands_over = |small| {
         let mut plan = Plan { faults: Vec::new(), disk_bytes: vec![None; 3], faulty_us: 4_000_000, ..Plan::draw(1, 3, Profile::Large) };

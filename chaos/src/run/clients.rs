@@ -132,6 +132,12 @@ struct Unsettled {
     tries: usize,
 }
 
+/// The address of a node that answers soon, and says that it leads.
+fn leader_among(endpoints: &[String]) -> Option<String> {
+    let mut driver = clerk::Driver::new(endpoints, Options { timeout: Duration::from_millis(100), ..Options::default() }).ok()?;
+    endpoints.iter().find(|address| driver.status(address).is_ok_and(|status| status.leader == Some(status.id))).cloned()
+}
+
 impl Client {
     fn work(mut self) {
         if let Err(error) = self.try_work() {
@@ -188,11 +194,12 @@ impl Client {
         !self.is_over()
     }
 
-    /// A clerk with a new identity: a new session, and another order of the nodes.
+    /// A clerk with a new identity: a new session, and another order of the nodes. Every fourth client cannot reach the present leader.
     fn clerk(&mut self) -> Result<Clerk, String> {
         let mut endpoints = self.options.endpoints.clone();
         self.rng.shuffle(&mut endpoints);
-        let options = Options { timeout: self.options.timeout, ..Options::default() };
+        let excluded = Vec::from_iter((self.number % 4 == 3 && endpoints.len() >= 3).then(|| leader_among(&endpoints)).flatten());
+        let options = Options { timeout: self.options.timeout, excluded, ..Options::default() };
         Clerk::new(endpoints, options).map_err(|error: ClerkError| error.to_string())
     }
 

@@ -250,6 +250,7 @@ impl Script {
                         Command::Announce(_)
                         | Command::SetLevel(_)
                         | Command::Expire
+                        | Command::WriteBy { .. }
                         | Command::EndCaches { .. }
                         | Command::AddAdmin { .. } => {
                             panic!("clients write")

@@ -9,6 +9,7 @@ use super::sessions::CallSlot;
 use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
 use crate::ask::Ask;
 use crate::error::ClerkError;
+use crate::listed::Listed;
 use crate::reason::Reason;
 use crate::token::{Purpose, Token};
 
@@ -51,19 +52,20 @@ impl Core {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Claim(state)));
             }
-            (Ask::Locks { .. }, Reply::Locks { position, last, claims }) => {
+            (Ask::Locks { .. }, Reply::Locks { position, last, claims, holders, time_ms }) => {
                 self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Locks { claims, last }));
+                self.finish(number, Ok(Answer::Locks { claims: Listed::all(claims, holders, time_ms), last }));
             }
             // Other nodes may have room for another watch, or be newer.
             (Ask::Watch { .. } | Ask::WaitLock { .. }, Reply::Busy { reason }) => self.go_on(number, request, id, Reason::Busy(reason)),
             (Ask::Watch { .. } | Ask::WaitLock { .. }, Reply::Rejected { reason: RejectedReason::Version }) => {
                 self.go_on(number, request, id, Reason::NotReady("its version does not know this request: upgrade it".into()));
             }
-            (Ask::Leases { .. }, Reply::Leases { position, last, leases }) => {
+            (Ask::Leases { .. }, Reply::Leases { position, last, leases, holders, time_ms }) => {
                 self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Leases { leases, last }));
+                self.finish(number, Ok(Answer::Leases { leases: Listed::all(leases, holders, time_ms), last }));
             }
+            (Ask::WhoAmI, Reply::Caller { user, enforced }) => self.finish(number, Ok(Answer::Caller { user, enforced })),
             (Ask::Users, Reply::Users { position, users }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Users(users)));
@@ -329,6 +331,7 @@ fn name_of(reply: &Reply) -> &'static str {
         Reply::Unavailable { .. } => "unavailable",
         Reply::Changes { .. } => "changes",
         Reply::PositionGone { .. } => "position gone",
+        Reply::Caller { .. } => "a user",
         Reply::Leases { .. } => "leases",
         Reply::Claim { .. } => "claim",
         Reply::Locks { .. } => "locks",

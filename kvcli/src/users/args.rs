@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use address::parse_name;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
+use wire::limits::NAME_LEN_MAX;
 
 #[derive(Args, Debug)]
 pub(crate) struct UserArgs {
@@ -17,23 +17,36 @@ pub(crate) struct UserArgs {
 pub(crate) enum UserCommand {
     /// List the users with their roles.
     List,
+    /// Show which user this client is, and its roles. Exits with 1 if it is none.
+    Whoami,
     /// Add a user without roles.
     Add {
         /// The name of the user, as in its certificate if it has one.
         #[arg(value_parser = parse_name)]
         name: String,
     },
-    /// Remove a user. Its requests in progress are refused, too.
+    /// Remove a user. Its watches and scans end at once. Its leases and locks expire, since their holders may still act.
     Remove {
         /// The user.
         name: String,
+        /// End its leases and locks now, and delete their keys. Also for a user that was removed before.
+        #[arg(long)]
+        revoke_leases: bool,
     },
-    /// Make a new token for a user, and print it. The previous token becomes invalid.
+    /// Make a new token for a user, and print it. Its older tokens stay valid until `user revoke-tokens`.
     Token {
         /// The user.
         name: String,
         /// Write the token to this file, which only you can read.
         file: Option<PathBuf>,
+        /// End its older tokens at once, for example if one has leaked.
+        #[arg(long)]
+        replace: bool,
+    },
+    /// End all tokens of a user but the newest.
+    RevokeTokens {
+        /// The user.
+        name: String,
     },
     /// Give a user a role for all keys that begin with PREFIX.
     Grant(RoleArgs),
@@ -65,4 +78,10 @@ pub(crate) enum RoleName {
 /// An empty one may be a variable that was never set.
 fn parse_prefix(prefix: OsString) -> Result<OsString, String> {
     if prefix.is_empty() { Err("an empty prefix means all keys: say --all instead".to_owned()) } else { Ok(prefix) }
+}
+
+/// Certificates of other tools may name a user by a DNS name, a mail address or a URI.
+fn parse_name(name: &str) -> Result<String, String> {
+    let is_valid = (1..=NAME_LEN_MAX).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@:/".contains(c));
+    if is_valid { Ok(name.to_owned()) } else { Err(format!("a name has 1 to {NAME_LEN_MAX} letters, digits and characters of -_.@:/")) }
 }

@@ -375,7 +375,7 @@ impl Shared {
                 reply
             }
             Request::Status | Request::Members | Request::Watch(_) | Request::Leases { .. } => None,
-            Request::WaitLock { .. } | Request::Locks { .. } | Request::Users => None,
+            Request::WaitLock { .. } | Request::Locks { .. } | Request::Users | Request::WhoAmI => None,
             Request::GetStale { key } => {
                 let value = self.value(key);
                 Some(Reply::StaleValue { value, position: Index(self.applied_index), age_ms: self.age_ms })
@@ -587,7 +587,7 @@ fn name_of(request: &Request<'_>) -> String {
         Request::TransferLeader { .. } => "transfer".into(),
         Request::PinLevel { .. } => "pinned level".into(),
         Request::Leases { .. } => "leases".into(),
-        Request::Users => "users".into(),
+        Request::Users | Request::WhoAmI => "users".into(),
         Request::WaitLock { .. } => "wait lock".into(),
         Request::Locks { .. } => "locks".into(),
     }

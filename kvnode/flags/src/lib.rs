@@ -194,6 +194,12 @@ pub struct Tuning {
     /// Accept connections from other machines without TLS. With --tls, both kinds are accepted: to move a running cluster to TLS
     #[arg(long, env = "KVNODE_INSECURE")]
     pub insecure: bool,
+    /// Names of nodes, such as kv-*. A node that does not know a new member yet accepts its certificate if the name matches, or if `kvnode certs` has made it
+    #[arg(long, value_name = "PATTERN", env = "KVNODE_NODE_NAMES", value_delimiter = ',')]
+    pub node_names: Vec<String>,
+    /// Further host names under which HTTP without TLS is served, such as that of a proxy, or *.example.org. May be repeated
+    #[arg(long, value_name = "PATTERN", env = "KVNODE_HTTP_HOSTS", value_delimiter = ',')]
+    pub http_hosts: Vec<String>,
     /// The length of a tick, the unit of the heartbeat interval and the election timeout
     #[arg(long, value_name = "TIME", env = "KVNODE_TICK", default_value = "10ms", value_parser = parse_tick)]
     pub tick: Duration,
@@ -217,7 +223,7 @@ pub struct Tuning {
     /// Append a JSON line to FILE for every client's write that this node applies: index, term, session, seq, outcome. Not synced; it only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
     pub apply_trace: Option<PathBuf>,
-    /// Append a JSON line to FILE for every change that a client of this node makes: user, address, key, position, outcome. It only grows
+    /// Append a JSON line to FILE for every change that this node makes as the leader: user, address, key, position, outcome. It only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_AUDIT_LOG")]
     pub audit_log: Option<PathBuf>,
     #[command(flatten)]

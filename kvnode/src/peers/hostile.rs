@@ -19,7 +19,7 @@ fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
 #[test]
 fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
     let Member { mut node, .. } = Member::elected();
-    node.state.users.apply(&wire::UserOp::Add { name: "ann" });
+    node.state.users.apply("", &wire::UserOp::Add { name: "ann" });
     request_write(&mut node);
     assert_eq!(node.requests.take_replies()[0].1, Reply::Busy { reason: wire::BusyReason::Uncommitted });
 }

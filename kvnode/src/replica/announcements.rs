@@ -398,6 +398,7 @@ mod tests {
             last_entry: EntryId { index: Index(9), term: Term(1) },
             http_addr: String::new(),
             max_data_bytes: 0,
+            members: Vec::new(),
         }
     }
 

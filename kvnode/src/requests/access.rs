@@ -1,32 +1,40 @@
-//! Access control. A write is checked when it is proposed, a read when it is answered, with the roles at that time. Applying an entry checks nothing:
-//! its writer may have lost a role since.
+//! Access control. A write is checked when it is proposed, a read when it is answered, with the roles at that time. Applying an entry checks no role:
+//! its writer may have lost one since. `authorize` and `authorize_write` have all rules, and no default: a new request does not compile without its own.
 
-use raft::EntryId;
-use wire::command::Command;
-use wire::{BusyReason, LeaseId, LeaseOp, NewLease, Op, Refused, RefusedReason, Reply, Role, TokenHash, User, UserOp, Written};
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
+use raft::Index;
+use wire::{
+    BusyReason, Command, Condition, Credentials, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, Refused, RefusedReason, Reply, Request,
+    Role, Scan, TokenHash, User, UserOp, Watch,
+};
+
+use super::request_id::{Caller, ClientId, RequestId};
+use super::shares::Account;
 use crate::node::Node;
-use crate::requests::audit::{Author, Operation};
-use crate::requests::identities::{Credentials, Identity};
-use crate::requests::reads::{Range, ReadQuery};
-use crate::requests::request_id::ClientId;
-use crate::state::users::FIRST_ADMIN;
+use crate::state::sessions::Admission;
+use crate::state::users::{FIRST_ADMIN, is_admin};
 
 /// Longer keys are cut in messages.
 const KEY_SHOWN_MAX: usize = 100;
-
 /// The lowest level of the cluster that supports users.
 const ADMIN_LEVEL: u16 = 2;
 
 /// Stands in for a client that is not a user: it has no roles.
-static NOBODY: User = User { name: String::new(), token: None, grants: Vec::new() };
+static NOBODY: User = User { name: String::new(), tokens: Vec::new(), grants: Vec::new() };
 
 /// The permission that a user lacks.
 enum Missing {
     /// A role, for the keys with this prefix.
     Role(Role, Vec<u8>),
-    /// The role to write something that belongs to this lease. The user may not know its name.
+    /// This role for any keys.
+    AnyRole(Role),
+    /// It does not own the lease, or may not write something that belongs to it. It may not know what.
     Lease(LeaseId),
+    /// It does not own the claim with this token.
+    Claim(Index),
+    Session,
 }
 
 type Check = Result<(), Missing>;
@@ -35,58 +43,185 @@ fn need(user: &User, role: Role, key: &[u8]) -> Check {
     if user.may(role, key) { Ok(()) } else { Err(Missing::Role(role, key.to_vec())) }
 }
 
-fn need_range(user: &User, range: &Range) -> Check {
-    let is_allowed = user.may_in_range(Role::Read, &range.from, range.to.as_deref());
-    if is_allowed { Ok(()) } else { Err(Missing::Role(Role::Read, range.from.to_vec())) }
+fn need_any(user: &User, role: Role) -> Check {
+    if user.has_role(role) { Ok(()) } else { Err(Missing::AnyRole(role)) }
+}
+
+impl Missing {
+    fn explain(self, name: &str) -> String {
+        let (role, keys, prefix) = match self {
+            Missing::Role(role, key) if key.is_empty() => (role, "all keys".to_owned(), "--all"),
+            Missing::Role(role, key) => (role, key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii().to_string(), "PREFIX"),
+            Missing::AnyRole(role) => (role, "keys".to_owned(), "PREFIX"),
+            Missing::Lease(lease) => {
+                return format!(
+                    "lease {lease} is not one of {name}, or has keys or locks that it may not write. Use another: kvcli lease grant TTL"
+                );
+            }
+            Missing::Claim(token) => {
+                return format!("the claim with token {} is not one of {name}. See who holds it: kvcli lock --list", token.0);
+            }
+            Missing::Session => return "another user has begun this write: resume it as that user".to_owned(),
+        };
+        let verb = if role == Role::Admin { "administer" } else { role.name() };
+        match name {
+            "" => format!("only users may {verb} {keys}, and this client is not a user: it needs the token of a user, or its certificate"),
+            _ => format!("{name} may not {verb} {keys}. An admin can allow it: kvcli user grant {name} {} {prefix}", role.name()),
+        }
+    }
 }
 
 impl Node {
+    // The rules.
+
+    fn authorize(&self, user: &User, request: &Request<'_>) -> Check {
+        match *request {
+            // They say nothing of keys or of other users. Monitoring needs them, and so does a client that wants to know why it is denied.
+            Request::Status | Request::Members | Request::WhoAmI => Ok(()),
+            Request::Get { key } | Request::GetStale { key } => need(user, Role::Read, key),
+            // Without keys it only proves that a majority answers. `kvcli wait` and `status` of all versions ask like this.
+            Request::GetMany { ref keys, .. } => keys.iter().try_for_each(|key| need(user, Role::Read, key)),
+            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
+                match user.may_in_range(Role::Read, from, to) {
+                    true => Ok(()),
+                    false => Err(Missing::Role(Role::Read, from.to_vec())),
+                }
+            }
+            // A scan belongs to its connection, and ends with its role. The lists have only what the user may see.
+            Request::ScanNext { .. } | Request::Leases { .. } | Request::Locks { .. } => need_any(user, Role::Read),
+            Request::WaitLock { name, unused: false, .. } => need(user, Role::Read, name),
+            Request::WaitLock { name, token, unused: true, .. } => self.need_claim(user, name, token),
+            Request::Users | Request::ChangeMembers { .. } | Request::TransferLeader { .. } | Request::PinLevel { .. } => {
+                need(user, Role::Admin, b"")
+            }
+            Request::Write { command } => {
+                let Ok(Command::Write { call, op }) = Command::decode(command) else { return need(user, Role::Admin, b"") };
+                self.authorize_write(user, &op)?;
+                if self.state.sessions.check(&user.name, &call) == Admission::Foreign { Err(Missing::Session) } else { Ok(()) }
+            }
+        }
+    }
+
+    fn authorize_write(&self, user: &User, op: &Op<'_>) -> Check {
+        match *op {
+            Op::Put { key, .. } | Op::Append { key, .. } | Op::Delete { key } | Op::Cas { key, .. } | Op::Incr { key, .. } => {
+                need(user, Role::Write, key)
+            }
+            #[cfg(feature = "next-level")]
+            Op::Touch { key } => need(user, Role::Write, key),
+            Op::DeletePrefix { prefix } | Op::Lock(LockOp::Cache { prefix, .. }) => need(user, Role::Write, prefix),
+            Op::PutLeased { key, lease, .. } | Op::Lock(LockOp::Claim { name: key, lease, .. }) => {
+                need(user, Role::Write, key)?;
+                if let NewLease::Existing { lease } = lease { self.need_lease(user, lease) } else { Ok(()) }
+            }
+            Op::Lock(LockOp::Release { name, token }) => self.need_claim(user, name, token),
+            Op::Lease(LeaseOp::Grant { .. }) => need_any(user, Role::Write),
+            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => self.need_lease(user, lease),
+            Op::User(change) => need(user, Role::Admin, change.prefix()),
+            Op::Transaction(transaction) => {
+                for check in transaction.checks() {
+                    match check.condition {
+                        // The check of a cache lets the write pass its claim.
+                        Condition::Locked(token) if self.is_ahead(token) || self.state.keyspace.locks.caches.prefix(token).is_some() => {
+                            self.need_claim(user, check.key, token)?;
+                        }
+                        _ => need(user, Role::Read, check.key)?,
+                    }
+                }
+                let mut leases = BTreeSet::new();
+                for write in transaction.writes() {
+                    need(user, Role::Write, write.key())?;
+                    if let KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. } = write
+                        && leases.insert(lease)
+                    {
+                        self.need_lease(user, lease)?;
+                    }
+                }
+                // Even without keys it takes a place in the log.
+                need_any(user, if transaction.checks().len() > 0 { Role::Read } else { Role::Write })
+            }
+        }
+    }
+
+    /// Whether the entry with this index is not applied yet. What it creates has no owner so far, and no client can have been told its id.
+    fn is_ahead(&self, index: Index) -> bool {
+        self.state.last_applied().index < index
+    }
+
+    /// Whether the user may use what the entry at `made` has created. `owner` is `None` if that does not exist, and empty if it is older than the users.
+    fn owns(&self, user: &User, made: Index, owner: Option<&str>) -> bool {
+        !self.is_ahead(made) && owner.is_none_or(|owner| owner.is_empty() || owner == user.name)
+    }
+
+    /// A client that uses a lease can end it, and so delete all its keys and locks.
+    fn need_lease(&self, user: &User, lease: LeaseId) -> Check {
+        need_any(user, Role::Write)?;
+        let keyspace = &self.state.keyspace;
+        let is_own = self.owns(user, Index(lease.0.get()), keyspace.leases.holder(lease).map(|holder| &*holder.user));
+        if is_admin(user) || is_own && keyspace.outside_of(lease, user).is_none() { Ok(()) } else { Err(Missing::Lease(lease)) }
+    }
+
+    fn need_claim(&self, user: &User, name: &[u8], token: Index) -> Check {
+        need(user, Role::Write, name)?;
+        let owner = self.state.keyspace.locks.holder(&(name.into(), token)).map(|holder| &*holder.user);
+        if is_admin(user) || self.owns(user, token, owner) { Ok(()) } else { Err(Missing::Claim(token)) }
+    }
+
+    // Who a client is.
+
     /// A client has connected, or sends the next request over HTTP. `Err`: no user has its token.
     pub fn identify(&mut self, client: ClientId, credentials: Credentials) -> Result<(), Refused> {
-        let Credentials { certificate, token, from } = credentials;
-        if token.is_some() && self.replica.is_refilling() {
+        if credentials.token.is_some() && self.replica.is_refilling() {
             let missing = self.replica.missing().map_or(String::new(), |missing| format!(". {missing}"));
             let message = format!("this node does not know the users yet: it has lost entries, and needs a leader that has them{missing}");
             return Err(Refused { reason: RefusedReason::Loading, message });
         }
-        let name = match &token {
-            None => certificate,
-            Some(token) if self.awaited_admin().is_some_and(|admin| admin.matches(token)) => Some(FIRST_ADMIN.to_owned()),
-            Some(token) => self.state.users.with_token(token).map(|user| user.name.clone()),
-        };
-        if name.is_none() && token.is_some() && self.is_restricted() {
-            if !self.state.users.are_enforced() {
-                return Err(Refused { reason: RefusedReason::Loading, message: "this node does not know the users yet".to_owned() });
+        let name = self.name_in(&credentials);
+        if name.is_none() && credentials.token.is_some() && self.is_restricted() {
+            if !self.state.users.are_enforced() || self.is_behind() {
+                let message = "this node does not know this token, and may not have heard of it yet".to_owned();
+                return Err(Refused { reason: RefusedReason::Loading, message });
             }
             let message = "no user has this token. An admin can make a new one: kvcli user token NAME".to_owned();
             return Err(Refused { reason: RefusedReason::NoUser, message });
         }
-        self.requests.identities.set(client, Identity { name, token, from });
+        self.requests.callers.insert(client, Rc::new(Caller { credentials, name, via: None }));
         Ok(())
     }
 
-    /// From now on the outbox gets a record of each change by a client whose credentials say where it comes from.
-    pub fn keep_audit(&mut self) {
-        self.requests.audit.is_kept = true;
-    }
-
-    /// The client of a change, if there is an audit log.
-    pub(super) fn author(&self, client: ClientId) -> Option<Author> {
-        if self.requests.audit.is_kept { self.requests.identities.author(client) } else { None }
-    }
-
-    /// The change is in the log. `operation` describes it if its entry does not.
-    pub(super) fn audit_appended(&mut self, author: Option<Author>, entry: EntryId, operation: Option<Operation>) {
-        if let Some(author) = author {
-            self.requests.audit.appended(entry, author, operation);
+    /// The name that these credentials prove. There may be no such user.
+    pub(super) fn name_in(&self, credentials: &Credentials) -> Option<String> {
+        match &credentials.token {
+            None => credentials.certificate.clone(),
+            Some(token) if self.awaited_admin() == Some(*token) => Some(FIRST_ADMIN.to_owned()),
+            Some(token) => self.state.users.with_token(token).map(|user| user.name.clone()),
         }
     }
 
-    /// A repeated call gets its original answer, which may have been given by a node that has failed since.
-    pub(super) fn audit_answered(&mut self, client: ClientId, op: &Op<'_>, written: &Written) {
-        if let Some(author) = self.author(client) {
-            self.requests.audit.answered(&author, op, written);
+    pub(super) fn user(&self, caller: &Caller) -> &User {
+        self.state.users.with_credentials(&caller.credentials).unwrap_or(&NOBODY)
+    }
+
+    /// The user that owns what this client creates. Empty while there are no users.
+    pub(super) fn owner(&self, caller: &Caller) -> &str {
+        if self.is_restricted() { &self.user(caller).name } else { "" }
+    }
+
+    pub(super) fn account_of(&mut self, caller: &Caller) -> Rc<Account> {
+        if !self.is_restricted() {
+            return Rc::clone(&self.requests.shares.common);
         }
+        let user = self.state.users.with_credentials(&caller.credentials).unwrap_or(&NOBODY);
+        self.requests.shares.account(&user.name, is_admin(user))
+    }
+
+    pub(super) fn caller(&self, client: ClientId) -> Rc<Caller> {
+        self.requests.callers.get(&client).cloned().unwrap_or_default()
+    }
+
+    /// The account of a connection.
+    pub(crate) fn account(&mut self, client: ClientId) -> Rc<Account> {
+        self.account_of(&self.caller(client))
     }
 
     /// Whether tokens can exist, so that clients without a certificate may connect.
@@ -95,70 +230,86 @@ impl Node {
     }
 
     /// Whether access is restricted.
-    fn is_restricted(&self) -> bool {
+    pub(crate) fn is_restricted(&self) -> bool {
         self.state.users.are_enforced() || self.replica.config.first_admin.is_some()
     }
 
-    fn user(&self, client: ClientId) -> &User {
-        let (users, identity) = (&self.state.users, self.requests.identities.get(client));
-        let user = identity.and_then(|identity| match (&identity.name, &identity.token) {
-            (Some(name), None) => users.get(name),
-            // It may have got another token since.
-            (Some(name), Some(token)) => users.get(name).filter(|user| user.token.is_some_and(|own| own.matches(token))),
-            (None, token) => users.with_token(token.as_ref()?),
-        });
-        user.unwrap_or(&NOBODY)
+    // When the rules are applied.
+
+    pub(super) fn allows(&self, caller: &Caller, request: &Request<'_>) -> bool {
+        !self.is_restricted() || self.authorize(self.user(caller), request).is_ok()
     }
 
-    fn deny(&self, client: ClientId, check: impl FnOnce(&User) -> Check) -> Option<Reply> {
-        let user = self.user(client);
-        let missing = check(user).err()?;
-        if !self.state.users.are_enforced() {
-            let message = "the first admin is added as soon as all members are up and support level 2".to_owned();
-            return Some(Reply::Unavailable { message });
-        }
-        let (role, key) = match missing {
-            Missing::Role(role, key) => (role, key),
-            Missing::Lease(lease) => {
-                let message =
-                    format!("lease {} has keys or locks that this client may not write. Use another: kvcli lease grant TTL", lease.0);
-                return Some(Reply::Refused { message, denied: true });
+    fn deny(&self, caller: &Caller, request: &Request<'_>) -> Option<Reply> {
+        let user = self.user(caller);
+        let missing = self.authorize(user, request).err()?;
+        Some(match self.state.users.are_enforced() {
+            true => Reply::Refused { message: missing.explain(&user.name), denied: true },
+            false => {
+                Reply::Unavailable { message: "the first admin is added as soon as all members are up and support level 2".to_owned() }
             }
-        };
-        let name = &user.name;
-        let verb = if role == Role::Admin { "administer" } else { role.name() };
-        let keys = match &key[..] {
-            b"" => "all keys".to_owned(),
-            key => key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii().to_string(),
-        };
-        let prefix = if key.is_empty() { "--all" } else { "PREFIX" };
-        let message = match name.is_empty() {
-            true => {
-                format!("only users may {verb} {keys}, and this client is not a user: it needs the token of a user, or its certificate")
-            }
-            false => format!("{name} may not {verb} {keys}. An admin can allow it: kvcli user grant {name} {} {prefix}", role.name()),
-        };
-        Some(Reply::Refused { message, denied: true })
+        })
     }
 
     /// The reply if this read is not allowed.
-    pub(super) fn deny_read(&self, client: ClientId, wanted: &ReadQuery) -> Option<Reply> {
+    pub(super) fn deny_read(&self, caller: &Caller, request: &Request<'_>) -> Option<Reply> {
         if self.is_before_own_entry() {
             return Some(self.not_leader());
         }
-        if !self.is_restricted() {
+        self.if_removed().or_else(|| if self.is_restricted() { self.deny(caller, request) } else { None })
+    }
+
+    /// The reply if this change is not allowed. Only a leader that has applied an entry of its own term knows all changes of roles.
+    pub(super) fn deny_change(&mut self, id: &RequestId, request: &Request<'_>) -> Option<Reply> {
+        if !self.is_restricted() && !self.may_get_admin() {
             return None;
         }
-        self.deny(client, |user| match wanted {
-            ReadQuery::Value(key) | ReadQuery::StaleValue(key) => need(user, Role::Read, key),
-            ReadQuery::Claim((name, _)) => need(user, Role::Read, name),
-            ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => keys.iter().try_for_each(|key| need(user, Role::Read, key)),
-            ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => need_range(user, range),
-            ReadQuery::Page(scan) => self.requests.scans.range(client, *scan).map_or(Ok(()), |range| need_range(user, range)),
-            ReadQuery::Leases(_) => need(user, Role::Read, b""),
-            ReadQuery::Claims(_) => Ok(()), // only those that it may read are listed
-            ReadQuery::Users => need(user, Role::Admin, b""),
-        })
+        let raft = &self.replica.raft;
+        if !raft.is_leader() {
+            return self.deny(&id.caller, request).map(|_| self.not_leader());
+        }
+        if self.state.last_applied().term != raft.term() {
+            return Some(Reply::Busy { reason: BusyReason::Uncommitted });
+        }
+        let denied = self.deny(&id.caller, request)?;
+        if matches!(denied, Reply::Refused { .. }) {
+            self.audit_denied(id, request);
+        }
+        Some(denied)
+    }
+
+    /// The reply if nobody might be able to act as an admin after this write.
+    pub(super) fn prevent_lockout(&self, caller: &Caller, op: &Op<'_>) -> Option<Reply> {
+        let Op::User(change) = op else { return None };
+        let (name, user) = (change.name(), self.state.users.get(change.name())?);
+        let message = match change {
+            UserOp::Grant { role: Role::Admin, prefix: b"", .. }
+                if !self.is_restricted() && user.tokens.is_empty() && self.user(caller) != user =>
+            {
+                format!("no client can authenticate as {name} yet. First run: kvcli user token {name}")
+            }
+            UserOp::RevokeTokens { .. } if user.tokens.iter().rev().skip(1).any(|token| Some(*token) == caller.credentials.token) => {
+                format!(
+                    "this would end the token that you are using. Use the newest one of {name}, or make one: kvcli user token {name} FILE"
+                )
+            }
+            _ => return None,
+        };
+        Some(Reply::Refused { message, denied: false })
+    }
+
+    /// After a change of the users: ends the scans and watches that are no longer allowed.
+    pub(crate) fn end_denied_reads(&mut self) {
+        if std::mem::replace(&mut self.requests.checked_users, self.state.users.digest()) == self.requests.checked_users {
+            return;
+        }
+        let scans = self.requests.scans.iter().filter(|(_, caller, range)| !self.allows(caller, &range.request()));
+        for scan in scans.map(|(scan, ..)| scan).collect::<Vec<_>>() {
+            self.requests.scans.close(&mut self.state.keyspace, scan);
+        }
+        let watches = self.requests.watches.unchanged_where(|request, wanted| !self.allows(&request.caller, &wanted.request()));
+        self.requests.watches.wake(watches);
+        self.requests.shares.retain(|name| self.state.users.get(name).is_some());
     }
 
     /// Whether this is a new member that has not applied the entry that added it. Its state may be older than the first admin.
@@ -173,101 +324,7 @@ impl Node {
         !self.state.users.is_empty() && raft.is_leader() && self.state.last_applied().term != raft.term()
     }
 
-    pub(super) fn may(&self, client: ClientId, role: Role, key: &[u8]) -> bool {
-        !self.is_restricted() || self.user(client).may(role, key)
-    }
-
-    pub(super) fn may_read_range(&self, client: ClientId, range: &Range) -> bool {
-        !self.is_restricted() || need_range(self.user(client), range).is_ok()
-    }
-
-    /// The reply if the client may not do this to the cluster itself.
-    pub(super) fn deny_operator(&mut self, client: ClientId, operation: impl FnOnce() -> Operation) -> Option<Reply> {
-        if !self.is_restricted() && !self.may_get_admin() {
-            return None;
-        }
-        let denied = self.deny_at_leader(client, |user| need(user, Role::Admin, b""))?;
-        if let Some(author) = self.denied_author(client, &denied) {
-            self.requests.audit.denied(author, operation());
-        }
-        Some(denied)
-    }
-
-    /// The reply if this write is not allowed.
-    pub(super) fn deny_write(&self, client: ClientId, op: &Op<'_>) -> Option<Reply> {
-        match op {
-            _ if self.is_restricted() || self.may_get_admin() => self.deny_at_leader(client, |user| self.check_write(user, op)),
-            // From then on only admins can change users.
-            Op::User(UserOp::Grant { name, role: Role::Admin, prefix: b"" }) if !self.can_be_known(client, name) => {
-                let message = format!("no client can authenticate as {name} yet. First run: kvcli user token {name}");
-                Some(Reply::Refused { message, denied: false })
-            }
-            _ => None,
-        }
-    }
-
-    /// Whether the user has a token, or is the client itself.
-    fn can_be_known(&self, client: ClientId, name: &str) -> bool {
-        self.state.users.get(name).is_none_or(|user| user.token.is_some() || self.user(client) == user)
-    }
-
-    /// Only a leader that has applied an entry of its own term knows all changes of roles.
-    fn deny_at_leader(&self, client: ClientId, check: impl FnOnce(&User) -> Check) -> Option<Reply> {
-        let raft = &self.replica.raft;
-        if !raft.is_leader() {
-            return self.deny(client, check).map(|_| self.not_leader());
-        }
-        if self.state.last_applied().term != raft.term() {
-            return Some(Reply::Busy { reason: BusyReason::Uncommitted });
-        }
-        self.deny(client, check)
-    }
-
-    /// Denied requests are recorded only for users: otherwise any client that can connect could fill the disk.
-    fn denied_author(&self, client: ClientId, reply: &Reply) -> Option<Author> {
-        let is_denied = matches!(reply, Reply::Refused { denied: true, .. });
-        self.author(client).filter(|author| is_denied && author.user.is_some())
-    }
-
-    pub(super) fn audit_denied(&mut self, client: ClientId, reply: &Reply, op: &Op<'_>) {
-        if let Some(author) = self.denied_author(client, reply) {
-            self.requests.audit.ended(&author, op, None, "denied");
-        }
-    }
-
-    fn check_write(&self, user: &User, op: &Op<'_>) -> Check {
-        match *op {
-            Op::Transaction(transaction) => {
-                transaction.checks().try_for_each(|check| need(user, Role::Read, check.key))?;
-                transaction.writes().try_for_each(|write| self.check_write(user, &write.into()))
-            }
-            // It is of no use to others, and ends by itself.
-            Op::Lease(LeaseOp::Grant { .. }) if user.grants.iter().any(|grant| Role::Write <= grant.role) => Ok(()),
-            Op::Lease(LeaseOp::Grant { .. }) => need(user, Role::Write, b""),
-            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => self.check_lease(user, lease),
-            Op::DeletePrefix { prefix } => need(user, Role::Write, prefix),
-            Op::Lock(lock) => {
-                need(user, Role::Write, lock.name())?;
-                lock.lease().map_or(Ok(()), |lease| self.check_new_lease(user, lease))
-            }
-            Op::User(change) => need(user, Role::Admin, change.prefix()),
-            Op::PutLeased { key, lease, .. } => {
-                need(user, Role::Write, key)?;
-                self.check_new_lease(user, lease)
-            }
-            op => op.key().map_or(Ok(()), |key| need(user, Role::Write, key)),
-        }
-    }
-
-    fn check_new_lease(&self, user: &User, lease: NewLease) -> Check {
-        if let NewLease::Existing { lease } = lease { self.check_lease(user, lease) } else { Ok(()) }
-    }
-
-    /// A client that uses a lease can end it, and so delete all its keys and locks.
-    fn check_lease(&self, user: &User, lease: LeaseId) -> Check {
-        let prefixes: Vec<&[u8]> = user.grants.iter().filter(|grant| Role::Write <= grant.role).map(|grant| &grant.prefix[..]).collect();
-        self.state.keyspace.outside_of(lease, &prefixes).map_or(Ok(()), |_| Err(Missing::Lease(lease)))
-    }
+    // The first admin.
 
     /// The token of `kvnode init --admin-token-file`, until there is an admin.
     fn awaited_admin(&self) -> Option<TokenHash> {

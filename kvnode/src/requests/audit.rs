@@ -1,20 +1,26 @@
 //! Audit records: one for each change that a client has requested, once its outcome is known. Changes that nodes make by themselves are in their log.
+//!
+//! Room for the record is taken before the change enters the log, so none is dropped. Denied and repeated requests change nothing and cost a client little,
+//! so only some of them get a record, and the others are counted.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use raft::{EntryId, Index, Term};
-use wire::{Command, LeaseOp, LockOp, Op, UserOp, Written};
+use wire::{Command, LeaseOp, LockOp, Op, Request, UserOp};
 
-use crate::state::{Applied, Change, WriteResult, payload};
+use super::members;
+use super::request_id::RequestId;
+use super::shares::{Hold, Resource};
+use crate::limits::AUDIT_NOTES_PER_S_MAX;
+use crate::node::Node;
+use crate::state::{Applied, Change, WriteResult};
 
-/// A client that asks for a change.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Author {
-    /// The name in its certificate, or that of the user with its token.
-    pub user: Option<String>,
-    pub from: SocketAddr,
-}
+/// The most that a line needs besides its key.
+const LINE_BYTES: usize = 384;
+/// JSON needs up to this many bytes for one, and the record has it, too.
+const ESCAPED_BYTES: usize = 7;
+/// Longer keys of denied requests are cut.
+const DENIED_KEY_LEN_MAX: usize = 256;
 
 /// What was changed.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -27,13 +33,18 @@ pub struct Operation {
     pub what: Option<String>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// One request. Each of its operations gets a line.
+#[derive(Debug)]
 pub struct AuditRecord {
-    pub author: Author,
-    pub operation: Operation,
-    /// `None`: it was not allowed, so it is not in the log.
+    /// The name in the client's certificate, or that of the user with its token.
+    pub user: Option<String>,
+    /// The client's address.
+    pub from: String,
+    pub operations: Vec<Operation>,
+    /// `None`: it is not in the log.
     pub position: Option<Index>,
     pub outcome: &'static str,
+    pub(crate) room: Hold,
 }
 
 #[derive(Default)]
@@ -41,65 +52,141 @@ pub(crate) struct Audit {
     /// Whether there is an audit log.
     pub(crate) is_kept: bool,
     /// Entries that this node has appended. It learns their outcome even after it has lost its leadership.
-    appended: BTreeMap<Index, (Term, Author, Option<Operation>)>,
+    appended: BTreeMap<(Index, Term), AuditRecord>,
     records: Vec<AuditRecord>,
+    /// The denied and repeated requests of this second, by account and outcome.
+    notes: BTreeMap<(u64, &'static str), Notes>,
+    second: u64,
+}
+
+#[derive(Default)]
+struct Notes {
+    recorded: u64,
+    /// The number of the others, and the last of them.
+    omitted: Option<(u64, AuditRecord)>,
+}
+
+impl Node {
+    /// From now on the outbox gets a record of each change.
+    pub fn keep_audit(&mut self) {
+        self.requests.audit.is_kept = true;
+    }
+
+    fn record(&self, request: &RequestId, operations: Vec<Operation>, position: Option<Index>, outcome: &'static str) -> AuditRecord {
+        let len = |operation: &Operation| operation.key.as_ref().map_or(0, Vec::len) + operation.what.as_ref().map_or(0, String::len);
+        let room =
+            request.account().hold(Resource::Audit, operations.iter().map(|operation| LINE_BYTES + ESCAPED_BYTES * len(operation)).sum());
+        self.requests.shares.charge(request.account(), room.amount());
+        let caller = &request.caller;
+        let user = self.name_in(&caller.credentials).or_else(|| caller.name.clone());
+        AuditRecord { user, from: caller.credentials.from.clone(), operations, position, outcome, room }
+    }
+
+    /// The change is in the log.
+    pub(super) fn audit_appended(&mut self, request: &RequestId, entry: EntryId, operations: impl FnOnce() -> Vec<Operation>) {
+        if self.requests.audit.is_kept {
+            let record = self.record(request, operations(), Some(entry.index), "unknown");
+            self.requests.audit.appended.insert((entry.index, entry.term), record);
+        }
+    }
+
+    /// A call gets the answer of the write at `position` again.
+    pub(super) fn audit_repeated(&mut self, request: &RequestId, position: Index) {
+        if self.requests.audit.is_kept {
+            let record = self.record(request, repeated(), Some(position), REPEATED);
+            self.requests.audit.note(record);
+        }
+    }
+
+    /// Records a denied change, if the client has a name. Of a transaction it has only the first key.
+    pub(super) fn audit_denied(&mut self, id: &RequestId, request: &Request<'_>) {
+        let mut operation = match request {
+            _ if !self.requests.audit.is_kept => return,
+            Request::Write { command } if let Ok(Command::Write { op, .. }) = Command::decode(command) => operations(&op).swap_remove(0),
+            Request::ChangeMembers { change, .. } => members::operation(change),
+            Request::PinLevel { level } => members::pin(*level),
+            Request::TransferLeader { to } => members::transfer(to.as_deref()),
+            _ => return,
+        };
+        operation.key = operation.key.map(|key| key[..key.len().min(DENIED_KEY_LEN_MAX)].to_vec());
+        operation.what = operation.what.map(|what| what.chars().take(DENIED_KEY_LEN_MAX).collect());
+        let record = self.record(id, vec![operation], None, "denied");
+        if record.user.is_some() {
+            self.requests.audit.note(record);
+        }
+    }
 }
 
 impl Audit {
-    /// `operation` describes the change if the entry does not.
-    pub(crate) fn appended(&mut self, entry: EntryId, author: Author, operation: Option<Operation>) {
-        self.appended.insert(entry.index, (entry.term, author, operation));
+    fn note(&mut self, record: AuditRecord) {
+        let account = &record.room.account;
+        let notes = self.notes.entry((account.id, record.outcome)).or_default();
+        if notes.recorded < AUDIT_NOTES_PER_S_MAX && account.has_room(Resource::Audit) {
+            notes.recorded += 1;
+            self.records.push(record);
+        } else {
+            notes.omitted = Some((notes.omitted.take().map_or(1, |(count, _)| count + 1), record));
+        }
     }
 
-    /// An entry was applied. If a new leader has replaced the awaited one, nothing has happened.
-    pub(crate) fn applied(&mut self, applied: &Applied, entry: &[u8]) {
-        if self.appended.is_empty() {
+    /// Once a second, records how many requests were only counted.
+    pub(crate) fn tick(&mut self, now_us: u64) {
+        if std::mem::replace(&mut self.second, now_us / 1_000_000) == self.second {
             return;
         }
-        let Some((term, author, operation)) = self.appended.remove(&applied.entry.index) else { return };
-        if term != applied.entry.term {
-            return;
-        }
-        if let Some(operation) = operation {
-            return self.records.push(AuditRecord { author, operation, position: Some(applied.entry.index), outcome: "done" });
-        }
-        let (Change::Write(_, result), Ok(Command::Write { op, .. })) = (applied.change, Command::decode(payload(entry))) else { return };
-        match result {
-            WriteResult::Ran(written) | WriteResult::Repeated(written) => self.answered(&author, &op, &written),
-            WriteResult::Cached => {} // it goes into the log once more
-            WriteResult::SessionExpired => self.ended(&author, &op, Some(applied.entry.index), "expired"),
-            WriteResult::OutOfWindow => self.ended(&author, &op, Some(applied.entry.index), "out_of_window"),
+        let has_room = |notes: &Notes| notes.omitted.as_ref().is_none_or(|(_, last)| last.room.account.has_room(Resource::Audit));
+        for (count, last) in self.notes.extract_if(.., |_, notes| has_room(notes)).filter_map(|(_, notes)| notes.omitted) {
+            let operations = vec![Operation { name: "more", key: None, what: Some(count.to_string()) }];
+            self.records.push(AuditRecord { operations, position: None, ..last });
         }
     }
 
-    /// The client gets this answer, perhaps once more.
-    pub(crate) fn answered(&mut self, author: &Author, op: &Op<'_>, written: &Written) {
-        self.ended(author, op, Some(written.position), written.outcome.name());
-    }
-
-    /// Each key of a transaction has a record.
-    pub(crate) fn ended(&mut self, author: &Author, op: &Op<'_>, position: Option<Index>, outcome: &'static str) {
-        match op {
-            Op::Transaction(transaction) => transaction.writes().for_each(|write| self.ended(author, &write.into(), position, outcome)),
-            op => self.records.push(AuditRecord { author: author.clone(), operation: operation(op), position, outcome }),
+    /// An entry was applied. If it has replaced one that this node had appended, that one has not happened.
+    pub(crate) fn applied(&mut self, applied: &Applied) {
+        while let Some(first) = self.appended.first_entry().filter(|first| first.key().0 <= applied.entry.index) {
+            let ((_, term), record) = first.remove_entry();
+            let outcome = match applied.change {
+                _ if term != applied.entry.term => continue,
+                Change::Write(_, WriteResult::Ran(written)) => written.outcome.name(),
+                Change::Write(_, WriteResult::Repeated(written)) => {
+                    self.note(AuditRecord { operations: repeated(), position: Some(written.position), outcome: REPEATED, ..record });
+                    continue;
+                }
+                Change::Write(_, WriteResult::Cached) => continue, // it goes into the log once more
+                Change::Write(_, WriteResult::SessionExpired) => "expired",
+                Change::Write(_, WriteResult::OutOfWindow) => "out_of_window",
+                _ => "done",
+            };
+            self.records.push(AuditRecord { outcome, ..record });
         }
     }
 
-    pub(crate) fn denied(&mut self, author: Author, operation: Operation) {
-        self.records.push(AuditRecord { author, operation, position: None, outcome: "denied" });
+    /// This node will not apply the entries up to `last`, because of a snapshot or a stop. So their outcome is unknown.
+    pub(crate) fn skip_to(&mut self, last: Index) {
+        self.records.extend(self.appended.extract_if(..=(last, Term(u64::MAX)), |_, _| true).map(|(_, record)| record));
     }
 
-    /// A snapshot has replaced the state up to this position, so the outcome of these entries is unknown.
-    pub(crate) fn state_replaced(&mut self, applied: Index) {
-        let later = self.appended.split_off(&applied.next());
-        for (index, (_, author, operation)) in std::mem::replace(&mut self.appended, later) {
-            let operation = operation.unwrap_or_default();
-            self.records.push(AuditRecord { author, operation, position: Some(index), outcome: "unknown" });
-        }
+    pub(crate) fn has_records(&self) -> bool {
+        !self.records.is_empty()
     }
 
     pub(crate) fn take(&mut self) -> Vec<AuditRecord> {
         std::mem::take(&mut self.records)
+    }
+}
+
+const REPEATED: &str = "repeated";
+
+/// The operation of a repeated call is not recorded: it has not run, and may differ from the one that has.
+fn repeated() -> Vec<Operation> {
+    vec![Operation { name: "retry", ..Operation::default() }]
+}
+
+/// One for each key of a transaction; never none.
+pub(super) fn operations(op: &Op<'_>) -> Vec<Operation> {
+    match op {
+        Op::Transaction(transaction) if op.key_count() > 0 => transaction.writes().map(|write| operation(&write.into())).collect(),
+        op => vec![operation(op)],
     }
 }
 
@@ -123,12 +210,14 @@ fn operation(op: &Op<'_>) -> Operation {
             match change {
                 UserOp::Add { name } => of("user add", (*name).to_owned()),
                 UserOp::Remove { name } => of("user remove", (*name).to_owned()),
-                UserOp::SetToken { name, .. } => of("user token", (*name).to_owned()),
+                UserOp::AddToken { name, .. } => of("user token", (*name).to_owned()),
+                UserOp::SetToken { name, .. } => of("user token --replace", (*name).to_owned()),
+                UserOp::RevokeTokens { name } => of("user revoke-tokens", (*name).to_owned()),
                 UserOp::Grant { role: granted, prefix, .. } => of("user grant", role(*granted, prefix)),
                 UserOp::Revoke { role: granted, prefix, .. } => of("user revoke", role(*granted, prefix)),
             }
         }
-        Op::Transaction(_) => unreachable!("each of its writes is recorded"),
+        Op::Transaction(_) => Operation { name: "txn", ..Operation::default() },
         Op::Put { key, .. } | Op::PutLeased { key, .. } => of_key("put", key),
         #[cfg(feature = "next-level")]
         Op::Touch { key } => of_key("touch", key),
@@ -137,59 +226,47 @@ fn operation(op: &Op<'_>) -> Operation {
 
 #[cfg(test)]
 mod tests {
+    use wire::{CallId, SessionId, WriteOutcome, Written};
+
     use super::*;
-    use raft::ENTRY_HEADER_LEN;
-    use wire::{CallId, KeyWrite, OwnedTransaction, SessionId, WriteOutcome};
 
-    fn author() -> Author {
-        Author { user: Some("ann".to_owned()), from: "10.0.0.7:5000".parse().unwrap() }
+    /// With a put at each of these indexes of term 2.
+    fn audit(indexes: &[u64]) -> Audit {
+        let record = |index| AuditRecord {
+            user: None,
+            from: String::new(),
+            operations: operations(&Op::Put { key: b"a", value: b"" }),
+            position: Some(Index(index)),
+            outcome: "unknown",
+            room: RequestId::of(1).hold,
+        };
+        Audit { appended: indexes.iter().map(|index| ((Index(*index), Term(2)), record(*index))).collect(), ..Audit::default() }
     }
 
-    fn entry(index: u64, term: u64) -> EntryId {
-        EntryId { index: Index(index), term: Term(term) }
-    }
-
-    fn applied(
-        audit: &mut Audit,
-        id: EntryId,
-        op: &Op<'_>,
-        result: impl Fn(Written) -> WriteResult,
-    ) -> Vec<(&'static str, Option<Vec<u8>>, &'static str)> {
-        let call = CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
-        let mut bytes = vec![0; ENTRY_HEADER_LEN];
-        wire::encode_write(&call, op, &mut bytes);
-        let written = Written { outcome: WriteOutcome::Committed, version: 1, position: id.index };
-        audit.applied(&Applied { entry: id, change: Change::Write(call, result(written)) }, &bytes);
-        audit.take().into_iter().map(|record| (record.operation.name, record.operation.key, record.outcome)).collect()
+    fn taken(audit: &mut Audit) -> Vec<(&'static str, &'static str)> {
+        audit.take().iter().map(|record| (record.operations[0].name, record.outcome)).collect()
     }
 
     #[test]
-    fn a_change_is_recorded_when_its_own_entry_is_applied_and_each_key_of_a_transaction() {
-        let mut audit = Audit::default();
-        let put = Op::Put { key: b"a", value: b"secret" };
-        assert_eq!(applied(&mut audit, entry(5, 1), &put, WriteResult::Ran), []);
-        for index in [6, 7, 8, 9] {
-            audit.appended(entry(index, 2), author(), None);
-        }
-        assert_eq!(applied(&mut audit, entry(6, 2), &put, WriteResult::Ran), [("put", Some(b"a".to_vec()), "committed")]);
-        assert_eq!(applied(&mut audit, entry(7, 3), &put, WriteResult::Ran), [], "another leader has replaced it");
-        assert_eq!(applied(&mut audit, entry(8, 2), &put, |_| WriteResult::Cached), [], "it is written again");
-        let mut transaction = OwnedTransaction::default();
-        transaction.write(KeyWrite::Put { key: b"a", value: b"" });
-        transaction.write(KeyWrite::Delete { key: b"b" });
-        let all = [("put", Some(b"a".to_vec()), "committed"), ("delete", Some(b"b".to_vec()), "committed")];
-        assert_eq!(applied(&mut audit, entry(9, 2), &Op::Transaction(transaction.borrow()), WriteResult::Ran), all);
+    fn a_change_is_recorded_when_its_own_entry_has_run() {
+        let mut audit = audit(&[6, 7, 8, 9]);
+        let call = CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let written = Written { outcome: WriteOutcome::Done, version: 1, position: Index(6) };
+        let mut apply = |index, term, result| {
+            audit.applied(&Applied { entry: EntryId { index: Index(index), term: Term(term) }, change: Change::Write(call, result) });
+            taken(&mut audit)
+        };
+        assert_eq!(apply(5, 1, WriteResult::Ran(written)), []);
+        assert_eq!(apply(6, 2, WriteResult::Ran(written)), [("put", "done")]);
+        assert_eq!(apply(7, 2, WriteResult::Repeated(written)), [("retry", "repeated")]);
+        assert_eq!(apply(8, 2, WriteResult::Cached), [], "it is written again");
+        assert_eq!(apply(9, 3, WriteResult::Ran(written)), [], "another leader has replaced it");
     }
 
     #[test]
     fn what_a_snapshot_has_skipped_is_unknown() {
-        let mut audit = Audit::default();
-        for index in [6, 7] {
-            audit.appended(entry(index, 2), author(), None);
-        }
-        audit.state_replaced(Index(6));
-        let records: Vec<_> = audit.take().into_iter().map(|record| (record.position, record.outcome)).collect();
-        assert_eq!(records, [(Some(Index(6)), "unknown")]);
-        assert_eq!(audit.appended.len(), 1);
+        let mut audit = audit(&[6, 7]);
+        audit.skip_to(Index(6));
+        assert_eq!((taken(&mut audit), audit.appended.len()), (vec![("put", "unknown")], 1));
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use raft::Index;
 
-use crate::limits::{CACHED_BYTES_MAX, CACHED_WAIT_US_MAX, CACHED_WRITES_MAX};
+use crate::limits::CACHED_WAIT_US_MAX;
 use crate::requests::request_id::{ClientId, RequestId};
 
 type Write = (RequestId, Vec<u8>);
@@ -27,7 +27,6 @@ pub(crate) struct CachedWrites {
     refused: Vec<Write>,
     last_number: u64,
     count: usize,
-    bytes: usize,
 }
 
 #[derive(Default)]
@@ -72,7 +71,6 @@ impl CachedWrites {
     /// The write waits for the end of this claim. `since`: it has waited for others before.
     pub(crate) fn wait(&mut self, token: Index, since: Option<Since>, now_us: u64, request: RequestId, command: &[u8]) {
         self.count += 1;
-        self.bytes += command.len();
         let since = since.unwrap_or_else(|| {
             self.last_number += 1;
             Since { number: self.last_number, at_us: now_us }
@@ -83,8 +81,8 @@ impl CachedWrites {
     }
 
     /// The entry of this write had no effect.
-    pub(crate) fn refused(&mut self, request: RequestId, command: &[u8]) {
-        self.refused.push((request, command.to_vec()));
+    pub(crate) fn refused(&mut self, request: RequestId, command: Vec<u8>) {
+        self.refused.push((request, command));
     }
 
     /// They have waited before, so they go first.
@@ -125,7 +123,6 @@ impl CachedWrites {
 
     fn taken(&mut self, writes: Vec<(Since, Write)>) -> Vec<(Since, Write)> {
         self.count -= writes.len();
-        self.bytes -= writes.iter().map(|(_, (_, command))| command.len()).sum::<usize>();
         writes
     }
 
@@ -143,10 +140,5 @@ impl CachedWrites {
         let CachedWrites { claims, refused, .. } = std::mem::take(self);
         let waiting = claims.into_values().flat_map(|claim| claim.writes).map(|(_, write)| write);
         waiting.chain(refused).map(|(request, _)| request)
-    }
-
-    /// Whether the limit of waiting writes is reached. Writes of other keys are not affected.
-    pub(crate) fn is_full(&self) -> bool {
-        self.count >= CACHED_WRITES_MAX || self.bytes >= CACHED_BYTES_MAX
     }
 }

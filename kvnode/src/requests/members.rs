@@ -10,7 +10,7 @@ use crate::requests::operators::CheckedChange;
 use crate::requests::request_id::RequestId;
 
 /// As the audit log describes it.
-fn operation(change: &MemberChange) -> Operation {
+pub(super) fn operation(change: &MemberChange) -> Operation {
     let (name, what) = match change {
         MemberChange::Add { name, peer_addr, .. } => ("member add", format!("{name}={peer_addr}")),
         MemberChange::Promote { name, .. } => ("member promote", name.clone()),
@@ -20,31 +20,24 @@ fn operation(change: &MemberChange) -> Operation {
     Operation { name, key: None, what: Some(what) }
 }
 
-fn pin(level: Option<u16>) -> Operation {
+pub(super) fn pin(level: Option<u16>) -> Operation {
     Operation { name: "pin-level", key: None, what: Some(level.map_or("none".to_owned(), |level| level.to_string())) }
 }
 
-fn transfer(to: Option<&str>) -> Operation {
+pub(super) fn transfer(to: Option<&str>) -> Operation {
     Operation { name: "transfer-leader", key: None, what: to.map(str::to_owned) }
 }
 
 impl Node {
     pub(super) fn change_members(&mut self, request: RequestId, tried_after: Option<Index>, change: MemberChange) -> Option<Reply> {
-        if let Some(denied) = self.deny_operator(request.client, || operation(&change)) {
-            return Some(denied);
-        }
         if self.is_forming() {
             return Some(self.cannot_serve());
         }
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());
         }
-        if self.requests.is_at_limit() {
-            return Some(Reply::Busy { reason: BusyReason::Waiting });
-        }
         let since_ticks = self.replica.raft.led_ticks();
-        let author = self.author(request.client);
-        self.requests.operators.checking.push(CheckedChange { request, tried_after, change, author, since_ticks });
+        self.requests.operators.checking.push(CheckedChange { request, tried_after, change, since_ticks });
         None
     }
 
@@ -62,7 +55,7 @@ impl Node {
     }
 
     fn make_change(&mut self, checked: &CheckedChange) -> Option<Reply> {
-        let CheckedChange { request, tried_after, change, author, since_ticks } = checked;
+        let CheckedChange { request, tried_after, change, since_ticks } = checked;
         let raft = &self.replica.raft;
         // The next membership is computed from the applied one, so that must be the newest.
         let applied = self.state.last_applied().index;
@@ -82,8 +75,8 @@ impl Node {
         };
         match self.replica.append_membership(&planned) {
             Ok(entry) => {
-                self.requests.operators.changes.insert(entry.index, *request);
-                self.audit_appended(author.clone(), entry, Some(operation(change)));
+                self.requests.operators.changes.insert(entry.index, request.clone());
+                self.audit_appended(request, entry, || vec![operation(change)]);
                 None
             }
             Err(MembershipError::Unsettled) => Some(Reply::Busy { reason: BusyReason::Changing }),
@@ -147,9 +140,6 @@ impl Node {
     }
 
     pub(super) fn pin_level(&mut self, request: RequestId, pinned: Option<u16>) -> Option<Reply> {
-        if let Some(denied) = self.deny_operator(request.client, || pin(pinned)) {
-            return Some(denied);
-        }
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());
         }
@@ -165,8 +155,8 @@ impl Node {
         }
         match self.replica.append_level(&ClusterLevel { pinned, ..level.clone() }) {
             Ok(entry) => {
+                self.audit_appended(&request, entry, || vec![pin(pinned)]);
                 self.requests.operators.changes.insert(entry.index, request);
-                self.audit_appended(self.author(request.client), entry, Some(pin(pinned)));
                 None
             }
             Err(ProposeError::Busy) => Some(Reply::Busy { reason: BusyReason::Uncommitted }),
@@ -175,9 +165,6 @@ impl Node {
     }
 
     pub(super) fn transfer_leader(&mut self, request: RequestId, to: Option<&str>) -> Option<Reply> {
-        if let Some(denied) = self.deny_operator(request.client, || transfer(to)) {
-            return Some(denied);
-        }
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());
         }

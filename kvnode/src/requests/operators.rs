@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use raft::Index;
 use wire::client::{MemberChange, Reply};
 
-use crate::requests::audit::Author;
 use crate::requests::request_id::{AddressedReply, RequestId};
 
 /// Requests for the cluster itself that are not answered yet.
@@ -23,8 +22,6 @@ pub(super) struct CheckedChange {
     pub(super) request: RequestId,
     pub(super) tried_after: Option<Index>,
     pub(super) change: MemberChange,
-    /// Its client may have disconnected when the change is made.
-    pub(super) author: Option<Author>,
     /// The leader's clock when the request came. Only members that were heard later count as reachable.
     pub(super) since_ticks: u64,
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::{Index, ReadId};
+use wire::{Request, Scan};
 
 use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{ClientId, RequestId};
@@ -39,24 +40,27 @@ pub(crate) enum ReadQuery {
     /// The claims of locks after this one.
     Claims(ClaimId),
     Users,
+    Caller,
 }
 
 impl ReadQuery {
-    /// Memory that a pending read needs.
-    fn bytes(&self) -> usize {
-        WAITING_OVERHEAD
-            + match self {
-                ReadQuery::Value(key) | ReadQuery::StaleValue(key) => key.len(),
-                ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => keys.iter().map(|key| size_of::<Box<[u8]>>() + key.len()).sum(),
-                ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => range.bytes(),
-                ReadQuery::Claim((name, _)) | ReadQuery::Claims((name, _)) => name.len(),
-                ReadQuery::Page(_) | ReadQuery::Leases(_) | ReadQuery::Users => 0,
+    /// A request that needs the same roles.
+    pub(crate) fn request(&self) -> Request<'_> {
+        match self {
+            ReadQuery::Value(key) | ReadQuery::StaleValue(key) => Request::Get { key },
+            ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => {
+                Request::GetMany { stale: false, keys: keys.iter().map(|key| &**key).collect() }
             }
+            ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => range.request(),
+            ReadQuery::Page(scan) => Request::ScanNext { scan: *scan },
+            ReadQuery::Leases(after) => Request::Leases { after: *after },
+            ReadQuery::Claim((name, token)) => Request::WaitLock { name, token: *token, wait_ms: 0, unused: false },
+            ReadQuery::Claims((from, after)) => Request::Locks { from, after: *after },
+            ReadQuery::Users => Request::Users,
+            ReadQuery::Caller => Request::WhoAmI,
+        }
     }
 }
-
-/// Memory besides the keys.
-const WAITING_OVERHEAD: usize = 100;
 
 /// The keys of a scan or a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,9 +81,9 @@ impl Range {
         self.contains(change.key) || change.kind.is_none() && self.from.starts_with(change.key)
     }
 
-    /// Memory of its ends.
-    pub(crate) fn bytes(&self) -> usize {
-        self.from.len() + self.to.as_ref().map_or(0, |to| to.len())
+    /// A request that needs the same roles.
+    pub(crate) fn request(&self) -> Request<'_> {
+        Request::Scan(Scan { stale: false, keys_only: self.keys_only, from: &self.from, to: self.to.as_deref(), limit: self.limit })
     }
 }
 
@@ -95,31 +99,18 @@ pub(crate) struct WaitingReads {
     ready: VecDeque<WaitingRead>,
     /// Ready reads of clients without room for the reply.
     parked: BTreeMap<ClientId, Vec<WaitingRead>>,
-    /// Number and memory of the reads in all queues.
-    count: usize,
-    bytes: usize,
     /// Disconnected clients whose reads are still stored above. They are removed together, since many may disconnect at once.
     gone: BTreeSet<ClientId>,
 }
 
 impl WaitingReads {
-    pub(crate) fn len(&self) -> usize {
-        self.count
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Adds a read to the next batch.
     pub(crate) fn wait(&mut self, read: WaitingRead) {
-        self.count_in(&read);
         self.new.push(read);
     }
 
     /// Adds a read that needs no index.
     pub(crate) fn wait_for_room(&mut self, read: WaitingRead) {
-        self.count_in(&read);
         self.ready.push_back(read);
     }
 
@@ -141,12 +132,12 @@ impl WaitingReads {
     /// Removes a batch that raft cannot confirm.
     pub(crate) fn failed(&mut self, batch: ReadId) -> Vec<RequestId> {
         let reads = self.unconfirmed.remove(&batch).unwrap_or_default();
-        reads.into_iter().map(|read| self.count_out(read).request).collect()
+        reads.into_iter().map(|read| read.request).collect()
     }
 
     /// Removes the reads that wait for an index, which this node may never apply.
     pub(crate) fn fail_confirmed(&mut self) -> Vec<RequestId> {
-        std::mem::take(&mut self.confirmed).into_values().flatten().map(|read| self.count_out(read).request).collect()
+        std::mem::take(&mut self.confirmed).into_values().flatten().map(|read| read.request).collect()
     }
 
     /// Everything up to `applied` is applied.
@@ -158,7 +149,7 @@ impl WaitingReads {
 
     /// Whether a batch can be closed, or a reply be made.
     pub(crate) fn has_work(&self) -> bool {
-        !self.new.is_empty() || !self.ready.is_empty()
+        !self.new.is_empty() || !self.gone.is_empty() || !self.ready.is_empty()
     }
 
     /// The next ready read.
@@ -168,12 +159,11 @@ impl WaitingReads {
             self.ready.shrink_to(QUEUE_CAPACITY_KEPT);
             return None;
         };
-        Some(self.count_out(read))
+        Some(read)
     }
 
     /// Stores a read whose client has no room for the reply.
     pub(crate) fn park(&mut self, read: WaitingRead) {
-        self.count_in(&read);
         self.parked.entry(read.request.client).or_default().push(read);
     }
 
@@ -185,9 +175,7 @@ impl WaitingReads {
     /// The client has disconnected.
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         self.unpark(client);
-        if self.count > 0 {
-            self.gone.insert(client);
-        }
+        self.gone.insert(client);
     }
 
     fn forget_gone(&mut self) {
@@ -195,45 +183,23 @@ impl WaitingReads {
             return;
         }
         let gone = std::mem::take(&mut self.gone);
-        let mut stays = |read: &WaitingRead| {
-            let is_gone = gone.contains(&read.request.client);
-            if is_gone {
-                self.count -= 1;
-                self.bytes -= read.wanted.bytes();
-            }
-            !is_gone
-        };
+        let stays = |read: &WaitingRead| !gone.contains(&read.request.client);
         for batch in self.unconfirmed.values_mut().chain(self.confirmed.values_mut()).chain([&mut self.new]) {
-            batch.retain(&mut stays);
+            batch.retain(stays);
             batch.shrink_to(2 * batch.len());
         }
         // Empty unconfirmed batches stay until raft answers; `READS_MAX` bounds their number.
         self.confirmed.retain(|_, batch| !batch.is_empty());
         self.ready.retain(stays);
     }
-
-    fn count_in(&mut self, read: &WaitingRead) {
-        self.count += 1;
-        self.bytes += read.wanted.bytes();
-    }
-
-    fn count_out(&mut self, read: WaitingRead) -> WaitingRead {
-        self.count -= 1;
-        self.bytes -= read.wanted.bytes();
-        read
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::request_id::RequestKind;
 
     fn read(client: u64, key: &[u8]) -> WaitingRead {
-        WaitingRead {
-            request: RequestId { client: ClientId(client), request_id: 9, kind: RequestKind::Get, received_us: 0 },
-            wanted: ReadQuery::Value(key.into()),
-        }
+        WaitingRead { request: RequestId::of(client), wanted: ReadQuery::Value(key.into()) }
     }
 
     fn next_key(waiting: &mut WaitingReads) -> Option<Box<[u8]>> {
@@ -262,7 +228,7 @@ mod tests {
         assert_eq!(next_key(&mut waiting), None);
         waiting.applied(Index(8));
         assert_eq!(next_key(&mut waiting), Some(b"a"[..].into()));
-        assert_eq!((waiting.failed(a), waiting.len(), waiting.bytes()), (Vec::new(), 0, 0));
+        assert!(waiting.failed(a).is_empty());
     }
 
     #[test]
@@ -275,7 +241,7 @@ mod tests {
         let keys: Vec<_> = std::iter::from_fn(|| next_key(&mut waiting)).collect();
         assert_eq!(keys, vec![Box::from(&b"early"[..]); 2]);
         let late = waiting.close_batch().unwrap();
-        assert_eq!((waiting.failed(late), waiting.len(), waiting.bytes()), (vec![read(3, b"late").request], 0, 0));
+        assert!(waiting.failed(late).iter().map(|request| request.client).eq([ClientId(3)]));
     }
 
     #[test]
@@ -287,16 +253,15 @@ mod tests {
         while let Some(read) = waiting.pop_ready() {
             waiting.park(read);
         }
-        assert_eq!((waiting.has_work(), waiting.len()), (false, 3));
+        assert!(!waiting.has_work());
         waiting.unpark(ClientId(3));
         assert_eq!(next_key(&mut waiting), None);
         waiting.unpark(ClientId(1));
         assert_eq!(next_key(&mut waiting), Some(b"a"[..].into()));
         assert_eq!(next_key(&mut waiting), Some(b"b"[..].into()));
-        assert_eq!((next_key(&mut waiting), waiting.len()), (None, 1));
+        assert_eq!(next_key(&mut waiting), None);
         waiting.unpark(ClientId(2));
         assert_eq!(next_key(&mut waiting), Some(b"c"[..].into()));
-        assert_eq!((waiting.len(), waiting.bytes()), (0, 0));
     }
 
     #[test]
@@ -309,16 +274,15 @@ mod tests {
             waiting.park(read(client, b"parked"));
             waiting.wait_for_room(read(client, b"ready"));
         }
-        assert_eq!(waiting.len(), 10);
         waiting.client_gone(ClientId(1));
         assert_eq!(next_key(&mut waiting), Some(b"ready"[..].into()));
-        assert_eq!((next_key(&mut waiting), waiting.len()), (None, 4));
+        assert_eq!(next_key(&mut waiting), None);
         waiting.unpark(ClientId(2));
         for batch in [unconfirmed, waiting.close_batch().unwrap()] {
             waiting.confirmed(batch, Index(9));
         }
         waiting.applied(Index(9));
         let left: Vec<_> = std::iter::from_fn(|| waiting.pop_ready()).map(|read| read.request.client).collect();
-        assert_eq!((left, waiting.len(), waiting.bytes()), (vec![ClientId(2); 4], 0, 0));
+        assert_eq!(left, [ClientId(2); 4]);
     }
 }

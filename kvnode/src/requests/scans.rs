@@ -2,14 +2,16 @@
 //! after a while.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use raft::CoverageMarks;
 use wire::{Item, Page, Reply};
 
-use crate::limits::{Bounds, CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX, SCANS_MAX};
+use crate::limits::{Bounds, CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use crate::replica::clock::ClusterClock;
 use crate::requests::reads::Range;
-use crate::requests::request_id::ClientId;
+use crate::requests::request_id::{Caller, ClientId, RequestId};
+use crate::requests::shares::{Hold, Resource};
 use crate::state::keyspace::Keyspace;
 use crate::state::views::ViewId;
 
@@ -22,6 +24,8 @@ pub(crate) struct Scans {
 
 struct Scan {
     client: ClientId,
+    caller: Rc<Caller>,
+    _place: Hold,
     range: Range,
     /// Keys still to return; `None`: no limit.
     left: Option<u64>,
@@ -43,7 +47,7 @@ impl Scans {
 
     /// Whether this client may open another scan.
     pub(crate) fn may_open(&self, client: ClientId) -> bool {
-        self.open.len() < SCANS_MAX && self.open.values().filter(|scan| scan.client == client).count() < CLIENT_SCANS_MAX
+        self.open.values().filter(|scan| scan.client == client).count() < CLIENT_SCANS_MAX
     }
 
     /// Opens a scan of the keys as they are now, at `position`. Returns the first page.
@@ -51,22 +55,27 @@ impl Scans {
         &mut self,
         keyspace: &mut Keyspace,
         position: raft::Index,
-        client: ClientId,
+        request: &RequestId,
         range: &Range,
         age_ms: Option<u64>,
         clock: &ClusterClock,
     ) -> Reply {
         let id = keyspace.open_view(position, &range.from, range.to.as_deref());
+        keyspace.set_view_owner(id, request.account().id);
+        let (client, caller, place) = (request.client, Rc::clone(&request.caller), request.account().hold(Resource::Scans, 1));
         if !range.keys_only {
             keyspace.check_view(id, range.from.is_empty() && range.to.is_none() && range.limit.is_none());
         }
-        self.open.insert(id, Scan { client, range: range.clone(), left: range.limit, age_ms, last_used_us: clock.now_us });
+        self.open.insert(
+            id,
+            Scan { client, caller, _place: place, range: range.clone(), left: range.limit, age_ms, last_used_us: clock.now_us },
+        );
         self.next(keyspace, client, id.0, clock)
     }
 
-    /// The keys of a scan of this client.
-    pub(crate) fn range(&self, client: ClientId, scan: u64) -> Option<&Range> {
-        self.open.get(&ViewId(scan)).filter(|open| open.client == client).map(|open| &open.range)
+    /// The open scans.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ViewId, &Caller, &Range)> {
+        self.open.iter().map(|(id, scan)| (*id, &*scan.caller, &scan.range))
     }
 
     /// The next page. A scan can only be read by the client that opened it.
@@ -128,7 +137,7 @@ impl Scans {
         }
     }
 
-    fn close(&mut self, keyspace: &mut Keyspace, id: ViewId) {
+    pub(crate) fn close(&mut self, keyspace: &mut Keyspace, id: ViewId) {
         self.open.remove(&id);
         keyspace.close_view(id);
     }
@@ -165,7 +174,7 @@ mod tests {
     fn pages_are_bounded_and_complete() {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
-        let mut got = page(scans.open(&mut keyspace, Index(1000), ME, &all(None), None, &CLOCK));
+        let mut got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK));
         let (scan, mut keys, mut pages) = (got.scan, got.items.len(), 1);
         while !got.last {
             assert!(got.items.len() <= PAGE_BYTES_MAX / 1000 + 1);
@@ -185,7 +194,7 @@ mod tests {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
         for limit in [0, 1, 300, 999, 1000, 1001] {
-            let mut got = page(scans.open(&mut keyspace, Index(1000), ME, &all(Some(limit)), None, &CLOCK));
+            let mut got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(Some(limit)), None, &CLOCK));
             let mut keys = got.items.len();
             while !got.last {
                 got = page(scans.next(&mut keyspace, ME, got.scan, &CLOCK));
@@ -200,11 +209,11 @@ mod tests {
     fn a_scan_belongs_to_its_client_and_ends_on_disconnect_or_after_a_timeout() {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
-        let got = page(scans.open(&mut keyspace, Index(1000), ME, &all(None), None, &CLOCK));
+        let got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK));
         assert_eq!(scans.next(&mut keyspace, ClientId(2), got.scan, &CLOCK), Reply::ScanLost);
         scans.client_gone(&mut keyspace, ME);
         assert_eq!(scans.next(&mut keyspace, ME, got.scan, &CLOCK), Reply::ScanLost);
-        scans.open(&mut keyspace, Index(1000), ME, &all(None), None, &CLOCK);
+        scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK);
         scans.close_idle(&mut keyspace, &Bounds::default(), SCAN_IDLE_US_MAX);
         assert_eq!(keyspace.views().count(), 1);
         scans.close_idle(&mut keyspace, &Bounds::default(), SCAN_IDLE_US_MAX + 1);
@@ -215,7 +224,7 @@ mod tests {
     fn a_scan_that_keeps_many_old_values_is_lost_only_if_it_stalls() {
         let (mut keyspace, mut scans) = (keyspace(10, &[7; 1000]), Scans::new(1));
         let bounds = Bounds { view_bytes_max: 1000, ..Bounds::default() };
-        let scan = page(scans.open(&mut keyspace, Index(10), ME, &all(None), None, &CLOCK)).scan;
+        let scan = page(scans.open(&mut keyspace, Index(10), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
         keyspace.delete_some(Index(11), b"k", 10);
         for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)] {
             scans.close_idle(&mut keyspace, &bounds, idle_us);
@@ -226,26 +235,25 @@ mod tests {
     #[test]
     fn a_scan_of_a_replaced_state_is_lost_and_not_confused_with_a_later_scan() {
         let (mut old, mut scans) = (keyspace(1000, &[7; 1000]), Scans::new(PAGE_BYTES_MAX));
-        let lost = page(scans.open(&mut old, Index(1000), ME, &all(None), None, &CLOCK)).scan;
+        let lost = page(scans.open(&mut old, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
         let (mut new, mut scans) = (keyspace(1000, &[8; 1000]).replacing(&old), Scans::new(PAGE_BYTES_MAX));
-        let later = page(scans.open(&mut new, Index(1001), ME, &all(None), None, &CLOCK)).scan;
+        let later = page(scans.open(&mut new, Index(1001), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
         assert_eq!(scans.next(&mut new, ME, lost, &CLOCK), Reply::ScanLost);
         assert_eq!(page(scans.next(&mut new, ME, later, &CLOCK)).position, Index(1001));
     }
 
     #[test]
-    fn open_scans_are_limited_per_client_and_in_total() {
+    fn open_scans_are_limited_per_client() {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
         let mut open = 0;
-        while open < SCANS_MAX {
+        while open < 2 * CLIENT_SCANS_MAX {
             let client = ClientId((open / CLIENT_SCANS_MAX) as u64);
             assert!(scans.may_open(client), "{open} are open");
-            scans.open(&mut keyspace, Index(1000), client, &all(None), None, &CLOCK);
+            scans.open(&mut keyspace, Index(1000), &RequestId::of(client.0), &all(None), None, &CLOCK);
             open += 1;
             assert_eq!(scans.may_open(client), open % CLIENT_SCANS_MAX != 0, "{open} are open");
         }
-        assert!(!scans.may_open(ClientId(1000)));
         scans.client_gone(&mut keyspace, ClientId(0));
         assert!(scans.may_open(ClientId(1000)) && scans.may_open(ClientId(0)));
         assert!(!scans.may_open(ClientId(1)));

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::Index;
 
-use crate::limits::{WATCH_COUNTED_US, WATCH_PACE_PER_REPLY_US, WATCH_PACE_US, WATCH_WAIT_US_MAX, WATCHES_BYTES_MAX, WATCHES_MAX};
+use crate::limits::{WATCH_COUNTED_US, WATCH_PACE_PER_REPLY_US, WATCH_PACE_US, WATCH_WAIT_US_MAX};
 use crate::requests::ranges::Ranges;
 use crate::requests::reads::{Range, ReadQuery, WaitingRead};
 use crate::requests::request_id::{ClientId, RequestId};
-use crate::state::history::{Gone, History};
+use crate::state::history::History;
 use crate::state::locks::ClaimId;
 
 #[derive(Default)]
@@ -25,11 +25,10 @@ pub(crate) struct Watches {
     /// When to answer each.
     timers: BTreeSet<(u64, u64)>,
     by_client: BTreeSet<(ClientId, u64)>,
-    /// Memory of the ranges.
-    bytes: usize,
     /// The changes up to here were matched against the watches.
     seen: Index,
-    replies: ReplyCount,
+    /// By account: the busy watchers of one user do not slow those of another.
+    replies: BTreeMap<u64, ReplyCount>,
 }
 
 /// Replies with changes: since `since_us`, and in an interval before that.
@@ -72,13 +71,10 @@ impl Watches {
         self.waiting.len()
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.waiting.len() >= WATCHES_MAX || self.bytes >= WATCHES_BYTES_MAX
-    }
-
     /// Adds a watch. `is_changed`: there are changes after its position already, or the claim does not wait. Otherwise there are none up to `applied`.
     pub(crate) fn wait(&mut self, request: RequestId, wanted: ReadQuery, is_changed: bool, wait_us: u64, now_us: u64) {
-        let pace_us = if let ReadQuery::Changes(..) = wanted { self.replies.pace_us(now_us) } else { 0 };
+        let pace_us =
+            if let ReadQuery::Changes(..) = wanted { self.replies.entry(request.account().id).or_default().pace_us(now_us) } else { 0 };
         self.wait_at_least(pace_us, request, wanted, is_changed, wait_us, now_us);
     }
 
@@ -102,7 +98,6 @@ impl Watches {
             ReadQuery::Claim(claim) => drop(self.claims.insert((claim.clone(), id))),
             wanted => self.unchanged.insert(&range(wanted).from, range(wanted).to.as_deref(), id),
         }
-        self.bytes += bytes(&wanted);
         self.timers.insert((due_us, id));
         self.by_client.insert((request.client, id));
         self.waiting.insert(id, Watch { request, wanted, is_changed, paced_us, due_us });
@@ -114,27 +109,27 @@ impl Watches {
         if self.waiting.is_empty() || seen == applied {
             return;
         }
+        // The history does not go back to `seen` for these keys, so the replies will say that.
+        let lost = history.lost(seen).map(|summary| (summary, seen));
         let mut changed = Vec::new();
-        match history.after(seen) {
-            Ok(changes) => {
-                for change in changes {
-                    if change.kind.is_some() {
-                        self.unchanged.find(change.key, &mut |id| changed.push((id, change.position)));
-                    } else {
-                        let is_concerned = |watch: &Watch| matches!(&watch.wanted, ReadQuery::Changes(range, _) if range.concerns(&change));
-                        let concerned = self.waiting.iter().filter(|(_, watch)| !watch.is_changed && is_concerned(watch));
-                        changed.extend(concerned.map(|(id, _)| (*id, change.position)));
-                    }
-                    changed.drain(..).for_each(|(id, position)| self.changed(id, Index(position.0 - 1)));
-                }
+        for (change, unchanged) in lost.chain(history.kept(seen, |_| true).map(|change| (change, change.position.prev()))) {
+            if change.kind.is_some() {
+                self.unchanged.find(change.key, &mut |id| changed.push(id));
+            } else {
+                changed.extend(self.unchanged_where(|_, wanted| matches!(wanted, ReadQuery::Changes(range, _) if range.concerns(&change))));
             }
-            // Any key may have changed. The history does not go back to `seen`, so the replies will say that.
-            Err(Gone(_)) => {
-                let unchanged = self.waiting.iter().filter(|(_, watch)| !watch.is_changed);
-                changed.extend(unchanged.map(|(id, _)| (*id, seen)));
-                changed.into_iter().for_each(|(id, seen)| self.changed(id, seen));
-            }
+            changed.drain(..).for_each(|id| self.changed(id, unchanged));
         }
+    }
+
+    /// The watches that still wait for a change, and meet a condition.
+    pub(crate) fn unchanged_where(&self, condition: impl Fn(&RequestId, &ReadQuery) -> bool) -> Vec<u64> {
+        self.waiting.iter().filter(|(_, watch)| !watch.is_changed && condition(&watch.request, &watch.wanted)).map(|(id, _)| *id).collect()
+    }
+
+    /// Answers these watches without waiting for a change.
+    pub(crate) fn wake(&mut self, ids: Vec<u64>) {
+        ids.into_iter().for_each(|id| self.changed(id, self.seen));
     }
 
     /// The claim holds its lock now, or has ended.
@@ -173,7 +168,7 @@ impl Watches {
         let (_, id) = *self.timers.first().filter(|(due_us, _)| *due_us <= now_us)?;
         let Watch { request, mut wanted, is_changed, .. } = self.remove(id)?;
         if let ReadQuery::Changes(_, since) = &mut wanted {
-            self.replies.count += u64::from(is_changed);
+            self.replies.entry(request.account().id).or_default().count += u64::from(is_changed);
             *since = if is_changed { *since } else { self.seen.max(*since) };
         }
         Some(WaitingRead { request, wanted })
@@ -193,7 +188,6 @@ impl Watches {
         }
         self.timers.remove(&(watch.due_us, id));
         self.by_client.remove(&(watch.request.client, id));
-        self.bytes -= bytes(&watch.wanted);
         Some(watch)
     }
 }
@@ -210,17 +204,12 @@ fn range(wanted: &ReadQuery) -> &Range {
     range
 }
 
-/// Memory of what is watched. It is also in a tree.
-fn bytes(wanted: &ReadQuery) -> usize {
-    2 * if let ReadQuery::Claim((name, _)) = wanted { name.len() } else { range(wanted).bytes() }
-}
-
 #[cfg(test)]
 mod tests {
     use wire::ChangeKind;
 
     use super::*;
-    use crate::requests::request_id::RequestKind;
+    use crate::state::history::Gone;
 
     const WAIT_US: u64 = 1_000_000;
 
@@ -234,7 +223,7 @@ mod tests {
     }
 
     fn request(client: u64) -> RequestId {
-        RequestId { client: ClientId(client), request_id: 9, kind: RequestKind::Watch, received_us: 0 }
+        RequestId::of(client)
     }
 
     /// Changes of the keys from `from` to `to`.
@@ -252,8 +241,8 @@ mod tests {
     }
 
     fn is_empty(watches: &Watches) -> bool {
-        let Watches { waiting, claims, timers, by_client, bytes, .. } = watches;
-        waiting.is_empty() && claims.is_empty() && timers.is_empty() && by_client.is_empty() && *bytes == 0
+        let Watches { waiting, claims, timers, by_client, .. } = watches;
+        waiting.is_empty() && claims.is_empty() && timers.is_empty() && by_client.is_empty()
     }
 
     #[test]
@@ -325,21 +314,7 @@ mod tests {
         watches.applied(&installed, Index(9));
         let answered = due(&mut watches, WATCH_PACE_US);
         assert_eq!(answered, [(1, 5)]);
-        assert_eq!(installed.after(Index(5)).map(drop), Err(Gone(Index(9))));
-    }
-
-    #[test]
-    fn the_number_and_the_memory_of_watches_are_limited() {
-        for (count, key_len) in [(WATCHES_MAX, 1), (WATCHES_BYTES_MAX / (4 << 20), 1 << 20)] {
-            let (mut watches, key) = (Watches::default(), vec![7; key_len]);
-            for added in 0..count {
-                assert!(!watches.is_full(), "{added} of {count}");
-                watches.wait(request(1), keys(&key, &key, 0), false, WAIT_US, 0);
-            }
-            assert!(watches.is_full());
-            watches.client_gone(ClientId(1));
-            assert!(is_empty(&watches));
-        }
+        assert_eq!(installed.after(Index(5), |_| true).map(drop), Err(Gone(Index(9))));
     }
 
     #[test]

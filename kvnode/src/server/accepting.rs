@@ -1,6 +1,8 @@
 //! Accepts connections, and limits their number.
 
+use std::cmp::Reverse;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::Token;
@@ -9,7 +11,7 @@ use wire::{Refused, RefusedReason};
 
 use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind};
 use super::greeting_slots::GreetingSlot;
-use super::limits::{GREETING_MAX, HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, greetings_open_max};
+use super::limits::{GREETING_MAX, HTTP_HEAD_LEN_MAX, UNAUTHENTICATED_BYTES_MAX, greetings_open_max};
 use super::listener::Accepted;
 use super::stream::Stream;
 use super::work_queues::work_for;
@@ -37,7 +39,9 @@ impl Server {
                     }
                 };
                 let (len_max, state) = match token {
-                    HTTP_LISTENER => (HTTP_HEAD_LEN_MAX + HTTP_BODY_LEN_MAX, ConnectionState::Client(Client::with_http(now))),
+                    HTTP_LISTENER => {
+                        (HTTP_HEAD_LEN_MAX, ConnectionState::Client(Client::with_http(&self.node.requests.shares.common, now)))
+                    }
                     _ => (HELLO_BODY_LEN_MAX, ConnectionState::Handshaking { since: now }),
                 };
                 let stream = self.accepted(socket, token).map(|socket| Stream::new(socket, len_max));
@@ -50,6 +54,7 @@ impl Server {
             Accepted::NoDescriptor(remote) => self.out_of_descriptors(remote, now),
             Accepted::Nobody => return false,
         }
+        self.limit_unauthenticated(now);
         true
     }
 
@@ -61,6 +66,24 @@ impl Server {
         let max = greetings_open_max(self.connections_max(kind));
         let slot = self.greeting_slots[kind as usize].take(remote.ip(), max);
         slot.ok_or_else(|| CloseReason::Violation(format!("{max} connections from there have not greeted yet")))
+    }
+
+    /// If unauthenticated connections hold too much memory, closes some until a quarter of the limit is free. So one search serves for many.
+    pub(super) fn limit_unauthenticated(&mut self, now: Instant) {
+        if self.network.unauthenticated_bytes <= UNAUTHENTICATED_BYTES_MAX {
+            return;
+        }
+        let rank = |(key, connection): (ConnectionKey, &Connection)| {
+            Some((Reverse(Arc::strong_count(connection.greeting_slot.as_ref()?)), connection.idle_since()?, key))
+        };
+        let mut ranked: Vec<_> = self.network.iter().filter_map(rank).collect();
+        ranked.sort_unstable();
+        for (.., key) in ranked {
+            if self.network.unauthenticated_bytes <= UNAUTHENTICATED_BYTES_MAX / 4 * 3 {
+                return;
+            }
+            self.close(key, CloseReason::Violation("too many connections from there are not authenticated".to_owned()), now);
+        }
     }
 
     fn connections_max(&self, kind: ListenerKind) -> usize {

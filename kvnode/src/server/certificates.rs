@@ -1,19 +1,19 @@
 //! TLS of the event loop: this node's certificate, and the checks of other certificates.
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
 use flags::TlsArgs;
 use mio::Token;
 use mio::net::TcpStream;
 use raft::NodeId;
-use tls::{FileError, Files, Refusal, Socket};
+use tls::{FileError, Files, Refusal, Socket, Versions};
 
 use super::connection::{CloseReason, ConnectionKey};
 use super::{CLIENT_LISTENER, HTTP_LISTENER, Server};
 use crate::exit::{Exit, Failure};
 use crate::notify;
+use crate::settings::matches_any;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -31,13 +31,6 @@ pub(crate) struct Certificates {
     pub(super) or_plain: bool,
 }
 
-/// Inode of each file, and when its content or its permissions have changed.
-type Versions = [Option<(u64, i64, i64)>; 3];
-
-fn versions(files: &Files) -> Versions {
-    [&files.cert, &files.key, &files.ca].map(|file| file.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec())))
-}
-
 impl Certificates {
     /// Loads the files that the command line names. `None`: no TLS. `or_plain`: TLS is optional.
     pub(crate) fn given(args: &TlsArgs, name: &str, or_plain: bool) -> Result<Option<Certificates>, Failure> {
@@ -47,15 +40,15 @@ impl Certificates {
 
     /// Logs a warning if others will refuse the certificate, now or soon.
     pub(crate) fn load(files: Files, name: &str, or_plain: bool) -> Result<Certificates, FileError> {
-        let versions = versions(&files);
+        let versions = Versions::of(&files);
         let (node, warnings) = tls::Node::load(&files, name)?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(Certificates { files, name: name.to_owned(), node, read: Instant::now(), versions, or_plain })
     }
 
-    /// `from_anyone`: the other side needs no certificate.
-    pub(crate) fn accept<S>(&self, socket: S, from_anyone: bool) -> io::Result<Socket<S>> {
-        let socket = if from_anyone { self.node.accept_anyone(socket)? } else { self.node.accept(socket)? };
+    /// `accept` says what the other side needs.
+    pub(crate) fn accept<S>(&self, socket: S, accept: fn(&tls::Node, S) -> Result<Socket<S>, Refusal>) -> io::Result<Socket<S>> {
+        let socket = accept(&self.node, socket)?;
         Ok(if self.or_plain { socket.or_plain() } else { socket })
     }
 
@@ -73,7 +66,11 @@ impl Server {
     /// The handshake needs no client certificate if tokens can exist. Over HTTP it never needs one, because health checks are open to all.
     pub(super) fn accepted(&self, socket: TcpStream, listener: Token) -> io::Result<Socket<TcpStream>> {
         let Some(certificates) = &self.certificates else { return Ok(Socket::Plain(socket)) };
-        certificates.accept(socket, listener == HTTP_LISTENER || listener == CLIENT_LISTENER && self.node.takes_tokens())
+        match listener {
+            HTTP_LISTENER => certificates.accept(socket, tls::Node::accept_http),
+            CLIENT_LISTENER if self.node.takes_tokens() => certificates.accept(socket, tls::Node::accept_anyone),
+            _ => certificates.accept(socket, tls::Node::accept),
+        }
     }
 
     /// The certificate of the other side must name the member that this connection is for.
@@ -85,12 +82,31 @@ impl Server {
         }
     }
 
-    /// Checks the name in a greeting against the certificate. `known` is the name of that member as this node knows it.
-    pub(super) fn check_certificate(&self, key: ConnectionKey, name: &str, known: Option<&str>) -> Result<(), CloseReason> {
-        let Some(connection) = self.network.get(key) else { return Ok(()) };
-        let check = |name: &str| connection.stream.socket.check_name(name);
-        let checked = check(name).and_then(|()| known.map_or(Ok(()), check));
-        checked.map_err(|Refusal(why)| Refusal(format!("it greets as {name}, but {why}")).into())
+    /// Checks that the other side has the certificate of the node `name`. `node` is the id in its greeting; a machine that asks to join has none yet.
+    pub(super) fn check_certificate(&self, key: ConnectionKey, name: &str, node: Option<NodeId>) -> Result<(), CloseReason> {
+        let Some(socket) = self.network.get(key).map(|connection| &connection.stream.socket).filter(|socket| socket.is_encrypted()) else {
+            return Ok(());
+        };
+        let check = || {
+            let known = node.and_then(|node| self.links.name(node));
+            [name].into_iter().chain(known).try_for_each(|name| socket.check_name(name)).map_err(|Refusal(why)| why)?;
+            let certificate = socket.certificate().filter(tls::Certificate::is_for_servers).ok_or("its certificate is only for clients")?;
+            let is_node = certificate.is_marked_as_node() || matches_any(&self.node_names, name);
+            node.map_or(Ok(()), |node| self.node.check_peer_name(node, name, is_node))
+        };
+        check().map_err(|why| Refusal(format!("it greets as {name}, but {why}")).into())
+    }
+
+    /// Checks again the peers that were accepted although they are no members. Their names may have been removed since.
+    pub(super) fn recheck_unknown_peers(&mut self) {
+        for ((node, _), key) in self.network.accepted.clone() {
+            if !self.node.members().contains(node)
+                && let Some(name) = self.links.name(node)
+                && let Err(reason) = self.check_certificate(key, name, Some(node))
+            {
+                self.network.close_later(key, reason);
+            }
+        }
     }
 
     /// On SIGHUP.
@@ -112,7 +128,7 @@ impl Server {
     /// Reads the files when they have changed, and once a day, to warn before a certificate expires.
     pub(super) fn reload_changed(&mut self, now: Instant) {
         let Some(certificates) = &self.certificates else { return };
-        let have_changed = versions(&certificates.files) != certificates.versions;
+        let have_changed = Versions::of(&certificates.files) != certificates.versions;
         if have_changed || now.duration_since(certificates.read) >= DAY {
             let can_be_used = self.reload_certificates(now);
             if have_changed && can_be_used {
@@ -121,13 +137,17 @@ impl Server {
         }
     }
 
-    /// Connections keep the certificates that they began with. Returns whether the files can be used.
+    /// Connections keep the certificates that they began with, unless these are revoked. Returns whether the files can be used.
     fn reload_certificates(&mut self, now: Instant) -> bool {
         let Some(certificates) = &mut self.certificates else { return false };
-        (certificates.read, certificates.versions) = (now, versions(&certificates.files));
+        (certificates.read, certificates.versions) = (now, Versions::of(&certificates.files));
         match Certificates::load(certificates.files.clone(), &certificates.name, certificates.or_plain) {
             Ok(new) => {
                 self.node.certificate_until_s = Some(new.valid_until_s());
+                let revoked = self.network.iter().filter(|(_, connection)| new.node.is_revoked(&connection.stream.socket));
+                for key in revoked.map(|(key, _)| key).collect::<Vec<_>>() {
+                    self.network.close_later(key, CloseReason::Violation("its certificate is revoked".to_owned()));
+                }
                 *certificates = new;
             }
             Err(error) => {

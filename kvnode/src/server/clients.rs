@@ -1,6 +1,7 @@
 //! Reads clients' requests and closes slow clients. Limits keep one client from starving the others, and no connection stays open for ever.
 
 use std::ops::ControlFlow;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use wire::limits::READ_BUFFER_LEN;
@@ -15,12 +16,23 @@ use super::limits::{
 };
 use super::network::client_id;
 use super::stream::StreamEnd;
+use crate::requests::shares::{Account, REQUEST_WORK, Resource};
 
 impl Server {
     /// Reads requests of a client, within its limits.
     pub(super) fn serve_client(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
-        if self.network.clients_input > self.network.clients_input_max {
-            self.close_incomplete_requests(now);
+        let Some(client) = self.network.client(key) else { return Ok(ReadStatus::Drained) };
+        if client.http.is_none() && self.node.is_restricted() {
+            // Its user may have been added or removed since.
+            client.move_to(&self.node.account(client_id(key)), self.clients_max).map_err(CloseReason::Refuse)?;
+        }
+        let account = Rc::clone(client.account());
+        if !account.may_work() {
+            self.network.defer(key);
+            return Ok(ReadStatus::Drained);
+        }
+        if client.input.amount() > 0 && !account.has_room_of(Resource::Input, self.network.clients_input_max) {
+            self.close_incomplete_requests(&account, now);
         }
         let is_full = self.is_turn_full();
         let Server { node, network, clock, request_bytes, .. } = self;
@@ -60,12 +72,13 @@ impl Server {
                 Err(RequestError::Unknown { request_id, .. }) => {
                     wire::encode_reply(request_id, &Reply::Rejected { reason: RejectedReason::Version }, output.buffer());
                     answered = true;
+                    node.requests.shares.charge(&account, REQUEST_WORK + frame.body.len());
                 }
                 Err(error @ RequestError::Malformed(_)) => return Err(error.into()),
             }
             paused = !client.may_send_request(output.len());
             client.paused = paused;
-            stopped = paused || *request_bytes >= TURN_REQUEST_BYTES_MAX;
+            stopped = paused || !account.may_work() || *request_bytes >= TURN_REQUEST_BYTES_MAX;
             Ok(if stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         });
         connection.note_request(whole, stopped, now);
@@ -90,33 +103,33 @@ impl Server {
         if !self.network.queues(ListenerKind::Client).closing.is_empty() {
             return; // The connections of the last run are not all closed yet.
         }
-        // While the output of all clients is at its limit, clients that do not read get less time.
-        let stalled_max = if self.network.is_output_full() { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
         let peer_silent_max = self.links.peer_silent_max();
         let closing: Vec<(ConnectionKey, CloseReason)> = self
             .network
             .iter()
-            .filter_map(|(key, connection)| Some((key, timeout_reason(connection, stalled_max, peer_silent_max, now)?)))
+            .filter_map(|(key, connection)| Some((key, timeout_reason(connection, self.network.clients_output_max, peer_silent_max, now)?)))
             .collect();
         for (key, reason) in closing {
             self.network.close_later(key, reason);
         }
     }
 
-    /// Incomplete requests hold too much memory: closes the oldest until a quarter of the limit is free, so that the next request does not cause
+    /// The incomplete requests of a user hold too much memory: closes the oldest until a quarter of the limit is free, so that the next request does not cause
     /// another search.
-    fn close_incomplete_requests(&mut self, now: Instant) {
+    fn close_incomplete_requests(&mut self, account: &Account, now: Instant) {
         let mut unfinished: Vec<(Instant, ConnectionKey)> = self
             .network
             .iter()
             .filter_map(|(key, connection)| match &connection.state {
-                ConnectionState::Client(client) => Some((client.unfinished_since?, key)),
+                ConnectionState::Client(client) if client.account().id == account.id && client.input.amount() > 0 => {
+                    Some((client.unfinished_since?, key))
+                }
                 _ => None,
             })
             .collect();
         unfinished.sort_unstable();
         for (_, key) in unfinished {
-            if self.network.clients_input <= self.network.clients_input_max / 4 * 3 {
+            if account.has_room_of(Resource::Input, self.network.clients_input_max / 4 * 3) {
                 return;
             }
             self.close(key, CloseReason::Violation("incomplete requests use too much memory, and its own is the oldest".to_owned()), now);
@@ -125,7 +138,7 @@ impl Server {
 }
 
 /// Why a connection has timed out, if it has.
-fn timeout_reason(connection: &Connection, stalled_max: Duration, peer_silent_max: Duration, now: Instant) -> Option<CloseReason> {
+fn timeout_reason(connection: &Connection, output_max: usize, peer_silent_max: Duration, now: Instant) -> Option<CloseReason> {
     let late = |since: Instant, max: Duration| now.duration_since(since) >= max;
     let bad = |what: &str| Some(CloseReason::Violation(what.to_owned()));
     let client = match &connection.state {
@@ -135,11 +148,13 @@ fn timeout_reason(connection: &Connection, stalled_max: Duration, peer_silent_ma
         ConnectionState::Client(client) => client,
         _ => return None,
     };
-    if client.is_new_since().is_some_and(|since| late(since, GREETING_MAX)) && client.unfinished_since.is_none() {
-        return Some(CloseReason::Idle); // a request that has begun may take longer
+    if client.is_new_since().is_some_and(|since| late(since, GREETING_MAX)) {
+        return Some(CloseReason::Idle);
     }
     let output = &connection.stream.output;
-    let max = if output.len() > CLIENT_SMALL_REPLY_LEN { stalled_max } else { CLIENT_STALLED_MAX };
+    // While the output of its user is at its limit, a client that does not read gets less time.
+    let is_in_the_way = output.len() > CLIENT_SMALL_REPLY_LEN && !client.account().has_room_of(Resource::Output, output_max);
+    let max = if is_in_the_way { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
     if output.waiting_since().is_some_and(|since| late(since, max)) {
         return bad("it does not read its replies");
     }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use raft::NodeId;
@@ -14,6 +15,7 @@ use super::http::exchange::Exchange;
 use super::limits::{CLIENT_IN_FLIGHT_MAX, CLIENT_OUTPUT_BYTES_MAX, TURN_CONNECTION_BYTES_MAX};
 use super::link::Disconnect;
 use super::stream::{Output, Stream, StreamEnd};
+use crate::requests::shares::{Account, Hold, Resource};
 
 new_key_type! {
     /// Keys are never reused, so that a late event or reply cannot reach another connection.
@@ -68,24 +70,62 @@ pub(crate) struct Client {
     pub(crate) awaits_room: bool,
     /// When the first byte of an incomplete request came.
     pub(crate) unfinished_since: Option<Instant>,
-    /// Output and input buffers, in bytes, as counted in the totals of `Network`.
-    pub(crate) counted_bytes: [usize; 2],
+    /// Its place among the connections, and its buffers, in the account of its user.
+    pub(crate) place: Hold,
+    pub(crate) output: Hold,
+    pub(crate) input: Hold,
+    /// Not read, since its user has had its share of the turn.
+    pub(crate) is_deferred: bool,
     /// It speaks HTTP.
     pub(crate) http: Option<Box<Exchange>>,
 }
 
 impl Client {
-    pub(crate) fn new(now: Instant) -> Client {
-        Client { used: now, in_flight: 0, paused: false, awaits_room: false, unfinished_since: None, counted_bytes: [0; 2], http: None }
+    pub(crate) fn new(account: &Rc<Account>, now: Instant) -> Client {
+        let (place, output, input) =
+            (account.hold(Resource::Connections, 0), account.hold(Resource::Output, 0), account.hold(Resource::Input, 0));
+        Client {
+            used: now,
+            in_flight: 0,
+            paused: false,
+            awaits_room: false,
+            unfinished_since: None,
+            place,
+            output,
+            input,
+            is_deferred: false,
+            http: None,
+        }
     }
 
-    pub(crate) fn with_http(now: Instant) -> Client {
-        Client { http: Some(Box::new(Exchange::new(now))), ..Client::new(now) }
+    pub(crate) fn with_http(account: &Rc<Account>, now: Instant) -> Client {
+        Client { http: Some(Box::new(Exchange::new(now))), ..Client::new(account, now) }
     }
 
-    /// It speaks HTTP, and has not sent a whole request yet: since when. Until then it is treated like a connection without a greeting.
+    pub(crate) fn account(&self) -> &Rc<Account> {
+        &self.place.account
+    }
+
+    /// From now on it counts for this user. `Err`: the user has its share of `clients_max` connections already.
+    pub(crate) fn move_to(&mut self, account: &Rc<Account>, clients_max: usize) -> Result<(), Refused> {
+        if self.place.amount() > 0 && Rc::ptr_eq(account, self.account()) {
+            return Ok(());
+        }
+        // Only those of limited users are counted: the idle connections of others are closed when there are too many.
+        if account.is_limited() && !account.has_room_of(Resource::Connections, clients_max) {
+            let message =
+                format!("this user has {} connections to this node, which is its share: close some", account.held(Resource::Connections));
+            return Err(Refused { reason: RefusedReason::TooManyConnections, message });
+        }
+        self.place = account.hold(Resource::Connections, account.is_limited().into());
+        self.output = account.hold(Resource::Output, self.output.amount());
+        self.input = account.hold(Resource::Input, self.input.amount());
+        Ok(())
+    }
+
+    /// It speaks HTTP, and has not sent the head of a request yet: since when. Until then it is treated like a connection without a greeting.
     pub(crate) fn is_new_since(&self) -> Option<Instant> {
-        self.http.as_ref().filter(|exchange| exchange.target.is_empty() && !exchange.closes).map(|exchange| exchange.since)
+        self.http.as_ref().filter(|exchange| exchange.is_new).map(|exchange| exchange.since)
     }
 
     /// Whether another request may be read, given this many unsent reply bytes.
@@ -106,6 +146,8 @@ pub(crate) struct Connection {
     pub(crate) state: ConnectionState,
     /// Accepted, and its other side has not said yet who it is.
     pub(crate) greeting_slot: Option<GreetingSlot>,
+    /// Its memory until then, as counted in the total of `Network`.
+    pub(crate) unauthenticated_bytes: usize,
     /// Is in the queue of connections to read.
     pub(crate) queued: bool,
     /// Has output that was not handed to the kernel yet.
@@ -207,7 +249,7 @@ impl Connection {
         if let ConnectionState::Dialled { purpose, .. } = state {
             stream.size_for(purpose);
         }
-        Connection { stream, remote, accepted_by, state, greeting_slot: None, queued: false, unsent: false }
+        Connection { stream, remote, accepted_by, state, greeting_slot: None, unauthenticated_bytes: 0, queued: false, unsent: false }
     }
 
     /// Its priority: connections that we dialled are served like those accepted from peers.
@@ -233,7 +275,7 @@ impl Connection {
                 if let Some(since) = client.is_new_since() {
                     return Some(since);
                 }
-                let is_unread = self.queued || self.stream.readable;
+                let is_unread = self.queued || self.stream.readable || client.is_deferred;
                 let is_served = client.in_flight > 0 || client.unfinished_since.is_some() || !self.stream.output.is_empty();
                 (!is_unread && !is_served).then_some(client.used)
             }
@@ -254,8 +296,9 @@ impl Connection {
 
     /// After a read: `whole` if a complete request came, `stopped` if we stopped reading, so that the rest is not late.
     pub(crate) fn note_request(&mut self, whole: bool, stopped: bool, now: Instant) {
-        let is_part = !stopped && self.stream.input.pending_len() > 0;
         if let ConnectionState::Client(client) = &mut self.state {
+            let is_part =
+                !stopped && (self.stream.input.pending_len() > 0 || client.http.as_ref().is_some_and(|exchange| exchange.upload.is_some()));
             let since = client.unfinished_since.filter(|_| !whole);
             client.unfinished_since = is_part.then(|| since.unwrap_or(now));
         }
@@ -325,7 +368,7 @@ mod tests {
             Stream::new(Socket::Plain(socket), 100),
             remote,
             Some(ListenerKind::Client),
-            ConnectionState::Client(Client::new(start)),
+            ConnectionState::Client(Client::new(&Rc::default(), start)),
         );
         assert_eq!(connection.idle_since(), Some(start));
 

@@ -1,14 +1,13 @@
-//! Client authentication, by certificate or by token. A token is accepted only with TLS or from this machine. An address that sends many wrong tokens is blocked.
+//! Client authentication, by certificate or by token. A token is accepted only with TLS or from this machine.
 
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use mio::net::TcpStream;
 use tls::Socket;
-use wire::{AccessToken, Refused, RefusedReason};
+use wire::limits::NAME_LEN_MAX;
+use wire::{AccessToken, Credentials, Refused, RefusedReason};
 
 use super::error_limits::ErrorLimits;
-use crate::requests::identities::Credentials;
 
 impl ErrorLimits {
     /// Passes the credentials of a client to `identify`. `takes_tokens`: there are users. Otherwise any token would do, so with TLS a token is not enough. The
@@ -18,10 +17,9 @@ impl ErrorLimits {
         (socket, remote): (&Socket<TcpStream>, SocketAddr),
         token: Option<&AccessToken>,
         takes_tokens: bool,
-        now: Instant,
         identify: impl FnOnce(Credentials) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
-        let (source, certificate) = (remote.ip().to_canonical(), socket.common_name());
+        let (source, certificate) = (remote.ip().to_canonical(), socket.certificate());
         let refuse = |why: &str| Err(Refused { reason: RefusedReason::NoUser, message: format!("{source}: {why}") });
         if token.is_some() && !socket.is_encrypted() && !source.is_loopback() {
             return refuse("a token came without TLS, so others may know it now. An admin can make a new one: kvcli user token NAME");
@@ -32,13 +30,15 @@ impl ErrorLimits {
         if !takes_tokens && certificate.is_none() && socket.is_encrypted() {
             return refuse("it shows no certificate, and tokens are not accepted because there are no users: it needs --tls");
         }
-        if token.is_some() && self.wrong_tokens.is_blocked(source, now) {
-            return refuse("too many wrong tokens: try again in a minute");
-        }
-        let identified = identify(Credentials { certificate, token: token.map(AccessToken::hash), from: Some(remote) });
+        let user = match certificate.as_ref().filter(|_| token.is_none()).map(tls::Certificate::user).transpose() {
+            Ok(user) => user.flatten().filter(|name| name.len() <= NAME_LEN_MAX),
+            Err(tls::Refusal(why)) => return refuse(&why),
+        };
+        let from = SocketAddr::new(source, remote.port()).to_string();
+        let identified = identify(Credentials { certificate: user.map(str::to_owned), token: token.map(AccessToken::hash), from });
         match identified {
             Err(Refused { reason: RefusedReason::NoUser, message }) => {
-                self.wrong_tokens.add(source, now);
+                self.wrong_tokens += 1;
                 refuse(&message)
             }
             identified => identified,
@@ -56,8 +56,7 @@ mod tests {
         let socket = Socket::Plain(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
         let token = AccessToken("secret".to_owned());
         let check = |remote: &str, token: Option<&AccessToken>| {
-            ErrorLimits::default()
-                .check((&socket, remote.parse().unwrap()), token, true, Instant::now(), |credentials| Ok(credentials.token))
+            ErrorLimits::default().check((&socket, remote.parse().unwrap()), token, true, |credentials| Ok(credentials.token))
         };
         assert_eq!(check("127.0.0.1:9", Some(&token)), Ok(Some(token.hash())));
         assert_eq!(check("[::ffff:127.0.0.1]:9", Some(&token)), Ok(Some(token.hash())));

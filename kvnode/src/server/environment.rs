@@ -20,6 +20,7 @@ impl Server {
         let mut sockets = Sockets::new(self, events);
         turn(&mut sockets)?;
         let mut times = sockets.times;
+        self.network.resume_deferred();
         self.log.flush();
         times.end_step(Step::Files);
         self.slow_turns.add(times);
@@ -119,6 +120,8 @@ impl Environment for Sockets<'_> {
         self.server.close_ended(self.now);
         self.server.resume_replies();
         self.server.serve_links(self.now);
+        self.now = Instant::now();
+        self.server.node.audit_stalled = self.server.network.audit.as_mut().is_some_and(|audit| audit.release_written(self.now));
         self.times.end_step(Step::Send);
     }
 }

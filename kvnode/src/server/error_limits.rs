@@ -4,22 +4,19 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use super::limits::{GREETINGS_FAILED_MAX, SOURCES_MAX, WRONG_TOKENS_COUNTED, WRONG_TOKENS_MAX};
+use super::limits::{GREETINGS_FAILED_MAX, SOURCES_MAX};
 
 pub(crate) struct ErrorLimits {
-    /// Tokens that no user has.
-    pub(crate) wrong_tokens: AddressErrors,
+    /// Tokens that no user has. They block nobody: a token cannot be guessed, and other clients may have the same address.
+    pub(crate) wrong_tokens: u64,
     /// Connections that failed before their greeting, by `ListenerKind`.
     pub(crate) greetings: [AddressErrors; 2],
 }
 
 impl Default for ErrorLimits {
     fn default() -> ErrorLimits {
-        let errors = |max, period| AddressErrors { max, period, sources: BTreeMap::new(), count: 0 };
-        ErrorLimits {
-            wrong_tokens: errors(WRONG_TOKENS_MAX, WRONG_TOKENS_COUNTED),
-            greetings: [(); 2].map(|()| errors(GREETINGS_FAILED_MAX, Duration::from_secs(1))),
-        }
+        let errors = |max, period| AddressErrors { max, period, sources: BTreeMap::new() };
+        ErrorLimits { wrong_tokens: 0, greetings: [(); 2].map(|()| errors(GREETINGS_FAILED_MAX, Duration::from_secs(1))) }
     }
 }
 
@@ -29,8 +26,6 @@ pub(crate) struct AddressErrors {
     max: u32,
     period: Duration,
     sources: BTreeMap<IpAddr, (Instant, u32)>,
-    /// Of all addresses, since the start.
-    pub(crate) count: u64,
 }
 
 impl AddressErrors {
@@ -40,8 +35,7 @@ impl AddressErrors {
     }
 
     pub(crate) fn add(&mut self, source: IpAddr, now: Instant) {
-        let AddressErrors { period, sources, count, .. } = self;
-        *count += 1;
+        let AddressErrors { period, sources, .. } = self;
         if sources.len() >= SOURCES_MAX {
             sources.retain(|_, (since, _)| now.duration_since(*since) < *period);
         }
@@ -62,23 +56,22 @@ mod tests {
 
     #[test]
     fn a_source_with_many_errors_is_blocked_for_a_while_and_others_are_not() {
-        let (mut wrong, start) = (ErrorLimits::default().wrong_tokens, Instant::now());
+        let ([mut wrong, _], start) = (ErrorLimits::default().greetings, Instant::now());
         let [guesser, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));
-        for _ in 0..WRONG_TOKENS_MAX {
+        for _ in 0..GREETINGS_FAILED_MAX {
             assert!(!wrong.is_blocked(guesser, start));
             wrong.add(guesser, start);
         }
         assert!(wrong.is_blocked(guesser, start) && !wrong.is_blocked(other, start));
-        let later = start + WRONG_TOKENS_COUNTED;
+        let later = start + wrong.period;
         assert!(!wrong.is_blocked(guesser, later));
         wrong.add(guesser, later);
         assert!(!wrong.is_blocked(guesser, later), "counted anew");
-        assert_eq!(wrong.count, u64::from(WRONG_TOKENS_MAX) + 1);
     }
 
     #[test]
     fn the_memory_for_sources_is_limited() {
-        let (mut wrong, start) = (ErrorLimits::default().wrong_tokens, Instant::now());
+        let ([mut wrong, _], start) = (ErrorLimits::default().greetings, Instant::now());
         for number in 0..=SOURCES_MAX {
             wrong.add(IpAddr::from(u32::try_from(number).unwrap().to_be_bytes()), start);
         }

@@ -8,6 +8,7 @@ use raft::NodeId;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{Hello, PeerHello, Purpose, Refused, RefusedReason};
 
+use super::HTTP_LISTENER;
 use super::Server;
 use super::connection::{Client, CloseReason, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
 use super::http::response::Response;
@@ -18,6 +19,10 @@ use super::stream::StreamEnd;
 
 fn refuse(reason: RefusedReason, message: String) -> CloseReason {
     CloseReason::Refuse(Refused { reason, message })
+}
+
+fn is_http(first: &[u8]) -> bool {
+    ["GET ", "PUT ", "POST ", "HEAD ", "DELETE "].iter().any(|method| first.starts_with(method.as_bytes()))
 }
 
 impl Server {
@@ -37,7 +42,24 @@ impl Server {
         let status = connection.read(&mut 0, |frame, _, _, _| {
             hello = Some(wire::decode_hello(frame).map_err(|error| CloseReason::Refuse(Refused::unreadable(&error)))?);
             Ok(ControlFlow::Break(()))
-        })?;
+        });
+        if status.is_err() && is_http(connection.stream.input.pending()) {
+            let elsewhere = self
+                .listeners
+                .get(HTTP_LISTENER.0)
+                .map_or("start the node with --listen-http".to_owned(), |http| format!("use port {}", http.address.port()));
+            let whom = if kind == ListenerKind::Client { "kvcli" } else { "the nodes of the cluster" };
+            Response::text("400 Bad Request", format!("this port is for {whom}, not for HTTP: {elsewhere}")).write(
+                true,
+                true,
+                connection.stream.output.buffer(),
+            );
+            let (_, remote) = (connection.stream.send(now), connection.remote);
+            self.network.linger(key);
+            self.log_closed(remote, &CloseReason::Violation("it speaks HTTP at another port".to_owned()), now);
+            return Ok(ReadStatus::More);
+        }
+        let status = status?;
         let has_tls = connection.stream.socket.is_encrypted();
         match (hello, kind) {
             (None, _) => return Ok(status),
@@ -45,12 +67,15 @@ impl Server {
                 let (node, from) = (&mut self.node, (&connection.stream.socket, connection.remote));
                 let takes_tokens = node.takes_tokens();
                 let identify = |credentials| node.client_greeted(client_id(key), cluster_id, credentials);
-                let welcome = self.error_limits.check(from, token.as_ref(), takes_tokens, now, identify).map_err(CloseReason::Refuse)?;
-                self.admit(key, ConnectionState::Client(Client::new(now)), |out| wire::encode_welcome(&welcome, out));
+                let welcome = self.error_limits.check(from, token.as_ref(), takes_tokens, identify).map_err(CloseReason::Refuse)?;
+                let account = self.node.account(client_id(key));
+                let mut client = Client::new(&account, now);
+                client.move_to(&account, self.clients_max).map_err(CloseReason::Refuse)?;
+                self.admit(key, ConnectionState::Client(client), |out| wire::encode_welcome(&welcome, out));
             }
             (Some(Hello::Peer { cluster_id, purpose, peer }), ListenerKind::Peer) => {
                 self.node.check_cluster("node", cluster_id).map_err(CloseReason::Refuse)?;
-                self.check_certificate(key, &peer.name, self.links.name(peer.node))?;
+                self.check_certificate(key, &peer.name, Some(peer.node))?;
                 self.node.greeted(&peer).map_err(|refused| self.refuse_peer(peer.node, refused, now))?;
                 self.network.http_addrs.insert(peer.node, peer.http_addr.clone());
                 if !self.links.contains(peer.node) {
@@ -165,7 +190,7 @@ impl Server {
         let event = self.links.greeted(peer, purpose, answer.incarnation, now);
         self.handle_peer_event(peer, event);
         self.network.open_route(peer, purpose, key);
-        self.node.link_opened(purpose);
+        self.node.link_opened(peer, purpose);
         Ok(ReadStatus::More)
     }
 

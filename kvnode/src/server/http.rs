@@ -1,6 +1,8 @@
 //! HTTP: translates requests and responses to and from the native protocol. An HTTP connection is a client like any other, with the same limits, but it has one
 //! request at a time, because responses have no request ids.
 
+mod body; // bodies of requests
+mod browsers; // keeps foreign web pages out
 pub(crate) mod exchange; // one request and its response
 mod head; // request line and header fields
 mod keys; // requests for keys
@@ -14,16 +16,22 @@ mod tests;
 
 use std::time::Instant;
 
-use wire::{CallId, SessionId};
+use raft::Index;
+use wire::{AccessToken, CallId, Refused, RefusedReason, SessionId};
 
 use super::Server;
 use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
-use super::stream::{Stream, StreamEnd};
+use crate::requests::shares::{REQUEST_WORK, Resource};
+use body::Framing;
 use exchange::{Exchange, HttpRequestKind};
 use head::Head;
+use refusal::unavailable;
 use response::Response;
+
+/// The work of `/metrics`.
+const SCRAPE_WORK: usize = 256 * REQUEST_WORK;
 
 /// What a request needs.
 enum Task {
@@ -31,82 +39,158 @@ enum Task {
     Members,
     /// For a script of the page at this address, if there is one.
     Scrape(Option<String>),
-    HttpRequestKind(HttpRequestKind),
+    Ask(HttpRequestKind),
+    /// The only one that needs the body.
+    Write(keys::Write),
 }
 
-/// `call`: for a write. Its birth index is the present position.
-fn task(head: &Head<'_>, body: &[u8], call: CallId) -> Task {
+fn task(head: &Head<'_>, now: Index) -> Task {
     match (head.path, head.method) {
         ("/livez", "GET" | "HEAD") => Task::Respond(Response::text("200 OK", "alive")),
-        ("/readyz", "GET" | "HEAD") => Task::HttpRequestKind(HttpRequestKind::IsReady),
+        ("/readyz", "GET" | "HEAD") => Task::Ask(HttpRequestKind::IsReady),
         ("/metrics", "GET" | "HEAD") => Task::Scrape(head.origin.map(str::to_owned)),
         ("/", "GET" | "HEAD") => Task::Respond(page::page()),
         ("/members", "GET" | "HEAD") => Task::Members,
         ("/" | "/livez" | "/readyz" | "/members" | "/metrics", _) => Task::Respond(Response::not_allowed("GET, HEAD")),
-        _ => keys::ask(head, body, call).map_or_else(Task::Respond, Task::HttpRequestKind),
+        _ => keys::task(head, now).unwrap_or_else(Task::Respond),
     }
 }
 
 impl Server {
     /// Handles the next request of an HTTP client, or goes on with the last one. After the last response it ends the connection.
     pub(super) fn serve_http(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
-        let Server { node, network, request_bytes, next_session, error_limits, .. } = self;
-        let Some(connection) = network.get_mut(key) else { return Ok(ReadStatus::Drained) };
-        let Connection { stream, remote, state: ConnectionState::Client(Client { http: Some(exchange), paused, .. }), .. } = connection
-        else {
-            return Ok(ReadStatus::Drained);
-        };
+        let Some(Client { http: Some(exchange), paused, .. }) = self.network.client(key) else { return Ok(ReadStatus::Drained) };
         if exchange.goes_on {
             *paused = true;
             self.ask_node(key, now);
             return Ok(ReadStatus::Drained);
         }
-        if exchange.closes {
-            node.client_gone(client_id(key));
-            network.linger(key);
+        if exchange.closes && exchange.upload.is_none() {
+            self.node.client_gone(client_id(key));
+            self.network.linger(key);
             return Ok(ReadStatus::More);
         }
-        let call = CallId { session: *next_session, birth_index: node.state().last_applied().index, seq: 1, first_unanswered: 1 };
-        let bytes_before = *request_bytes;
-        let mut task = next_task(stream, exchange, request_bytes, call)?;
-        let (from, token) = ((&stream.socket, *remote), exchange.token.take());
-        let takes_tokens = node.takes_tokens();
-        let is_for_all = matches!(task, Some(Task::Respond(_) | Task::HttpRequestKind(HttpRequestKind::IsReady)));
-        let mut refusal = None;
-        if task.is_some() && !is_for_all {
-            let identify = |credentials| node.identify(client_id(key), credentials);
-            match error_limits.check(from, token.as_ref(), takes_tokens, now, identify) {
-                Ok(()) => connection.greeting_slot = None,
-                Err(wire::Refused { reason: wire::RefusedReason::Loading, message }) => {
-                    task = Some(Task::Respond(Response::text("503 Service Unavailable", message).with("Retry-After: 1")));
-                }
-                Err(refused) => {
-                    task =
-                        Some(Task::Respond(Response::text("401 Unauthorized", refused.message.clone()).with("WWW-Authenticate: Bearer")));
-                    refusal = Some((*remote, CloseReason::Refuse(refused)));
-                }
+        // Reads until there is a whole request, nothing is left, or the connection has had its share of the turn.
+        let mut taken = 0;
+        let (task, connection) = loop {
+            let task = self.read_head(key, now).or_else(|| self.read_body(key));
+            let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
+            if task.is_some() || !connection.stream.readable || taken >= TURN_CONNECTION_BYTES_MAX {
+                break (task, connection);
             }
-        }
-        // An unauthenticated client gets one response, and its handshake counts as a failed greeting.
-        if task.is_some() && connection.greeting_slot.is_some() && stream.socket.is_encrypted() && stream.socket.common_name().is_none() {
-            exchange.closes = true;
-            error_limits.greetings[ListenerKind::Client as usize].add(remote.ip(), now);
-        }
-        let (is_whole, received) = (task.is_some(), stream.received);
-        *paused = is_whole; // the next request waits until the response is sent
-        let status = if stream.readable && !is_whole { ReadStatus::More } else { ReadStatus::Drained };
+            taken += connection.stream.fill()?;
+        };
+        let (is_whole, received) = (task.is_some(), connection.stream.received);
+        let status = if connection.stream.readable && !is_whole { ReadStatus::More } else { ReadStatus::Drained };
         connection.note_request(is_whole, is_whole, now);
-        network.client_bytes[0] += (*request_bytes - bytes_before) as u64;
-        if let Some(task) = task {
-            *next_session = SessionId(next_session.0.wrapping_add(1));
-            self.carry_out(key, task, received);
+        if let Some(client) = self.network.client(key) {
+            client.paused = is_whole; // the next request waits until the response is sent
+            let work = if matches!(task, Some(Task::Scrape(_))) { SCRAPE_WORK } else { REQUEST_WORK };
+            self.node.requests.shares.charge(client.account(), work + taken);
         }
-        if let Some((remote, reason)) = refusal {
-            self.log_closed(remote, &reason, now);
+        self.request_bytes += taken;
+        self.network.client_bytes[0] += taken as u64;
+        if let Some(task) = task {
+            self.carry_out(key, task, received);
         }
         self.network.update_usage(key);
         self.network.mark_unsent(key);
         Ok(status)
+    }
+
+    /// Reads the head of a request. Returns what to do, unless more must be read first. No body is read before its client is authenticated.
+    fn read_head(&mut self, key: ConnectionKey, now: Instant) -> Option<Task> {
+        self.network.exchange(key).filter(|(exchange, _)| exchange.upload.is_none())?;
+        let stream = &self.network.get(key)?.stream;
+        let head = match head::parse(stream.input.pending()) {
+            Ok(head) => head?,
+            Err(response) => {
+                let (exchange, _) = self.network.exchange(key)?;
+                (exchange.is_new, exchange.is_head, exchange.closes) = (false, false, true);
+                return Some(Task::Respond(response));
+            }
+        };
+        let refusal = self.refuse_web_page(&head, stream.socket.is_encrypted());
+        let mut task = refusal.map_or_else(|| task(&head, self.node.state().last_applied().index), Task::Respond);
+        let (mut exchange, token) = (Exchange::of(&head, stream.received), head.token.map(|token| AccessToken(token.to_owned())));
+        let Head { len, body, awaits_continue, .. } = head;
+        if !matches!(task, Task::Respond(_) | Task::Ask(HttpRequestKind::IsReady))
+            && let Err(response) = self.authenticate(key, token.as_ref(), matches!(task, Task::Write(_)), now)
+        {
+            task = Task::Respond(response);
+        }
+        let Connection { stream, remote, greeting_slot, .. } = self.network.get_mut(key)?;
+        stream.input.consume(len);
+        greeting_slot.take_if(|_| stream.socket.certificate().is_some());
+        // An unauthenticated client gets one response. Unless it has tried a token, its handshake counts as a failed greeting.
+        if greeting_slot.is_some() && stream.socket.is_encrypted() {
+            exchange.closes = true;
+            if token.is_none() {
+                self.error_limits.greetings[ListenerKind::Client as usize].add(remote.ip(), now);
+            }
+        }
+        let (current, output) = self.network.exchange(key)?;
+        *current = exchange;
+        let Task::Write(write) = task else {
+            current.closes |= body != Framing::END; // the next request would begin after the body
+            return Some(task);
+        };
+        current.upload = Some((write, body, Vec::new()));
+        if awaits_continue {
+            output.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
+        }
+        None
+    }
+
+    /// Finds the user of the next request. `Err`: the response.
+    fn authenticate(
+        &mut self,
+        key: ConnectionKey,
+        token: Option<&AccessToken>,
+        is_write: bool,
+        now: Instant,
+    ) -> Result<(), Response<'static>> {
+        let Server { node, network, error_limits, .. } = self;
+        let input_max = network.clients_input_max;
+        let Some(Connection { stream, remote, greeting_slot, state: ConnectionState::Client(client), .. }) = network.get_mut(key) else {
+            return Ok(());
+        };
+        let takes_tokens = node.takes_tokens();
+        let identify = |credentials| node.identify(client_id(key), credentials);
+        let identified = error_limits.check((&stream.socket, *remote), token, takes_tokens, identify);
+        match identified.and_then(|()| client.move_to(&node.account(client_id(key)), self.clients_max)) {
+            Ok(()) if is_write && !client.account().has_room_of(Resource::Input, input_max) => Err(refusal::too_many()),
+            Ok(()) => {
+                *greeting_slot = None;
+                Ok(())
+            }
+            Err(refused @ Refused { reason: RefusedReason::NoUser, .. }) => {
+                let (response, remote) = (Response::text("401 Unauthorized", refused.message.clone()), *remote);
+                self.log_closed(remote, &CloseReason::Refuse(refused), now);
+                Err(response.with("WWW-Authenticate: Bearer"))
+            }
+            Err(refused) => Err(unavailable(&refused.message)),
+        }
+    }
+
+    /// Reads the body of a write. Returns what to do when it is complete.
+    fn read_body(&mut self, key: ConnectionKey) -> Option<Task> {
+        let Connection { stream, state: ConnectionState::Client(Client { http: Some(exchange), .. }), .. } = self.network.get_mut(key)?
+        else {
+            return None;
+        };
+        let (_, framing, value) = exchange.upload.as_mut()?;
+        match framing.read(stream.input.pending(), value) {
+            Ok(len) => stream.input.consume(len),
+            Err(response) => {
+                (exchange.upload, exchange.closes) = (None, true);
+                return Some(Task::Respond(response));
+            }
+        }
+        let (write, _, value) = exchange.upload.take_if(|(_, framing, _)| *framing == Framing::END)?;
+        self.next_session = SessionId(self.next_session.0.wrapping_add(1));
+        let birth_index = self.node.state().last_applied().index;
+        Some(write.with_value(&value, CallId { session: self.next_session, birth_index, seq: 1, first_unanswered: 1 }))
     }
 
     fn carry_out(&mut self, key: ConnectionKey, task: Task, received: Instant) {
@@ -114,36 +198,32 @@ impl Server {
             Task::Respond(response) => response,
             Task::Members => self.members(),
             Task::Scrape(origin) => self.metrics(origin.as_deref()),
-            Task::HttpRequestKind(ask) if self.is_for_this_node(key, &ask) => {
+            Task::Ask(ask) => {
                 if let Some((exchange, _)) = self.network.exchange(key) {
                     exchange.ask = ask;
                 }
                 return self.ask_node(key, received);
             }
-            Task::HttpRequestKind(_) => Response::text(
-                "403 Forbidden",
-                "no member has this name: use an address, or start the node with --advertise-http NAME:PORT",
-            ),
+            Task::Write(_) => unreachable!("with its body it becomes a request to the node"),
         };
         if let Some((exchange, output)) = self.network.exchange(key) {
             exchange.respond(&response, output);
         }
     }
 
-    /// Checks the `Host` header against DNS rebinding. TLS makes the check unnecessary.
-    fn is_for_this_node(&mut self, key: ConnectionKey, ask: &HttpRequestKind) -> bool {
-        let is_secured = self.network.get_mut(key).is_some_and(|connection| connection.stream.socket.is_encrypted());
-        let host = self.network.exchange(key).map(|(exchange, _)| std::mem::take(&mut exchange.host)).unwrap_or_default();
-        is_secured || matches!(ask, HttpRequestKind::IsReady) || keys::is_known(&host, self.network.http_addrs.values())
+    fn ask_node(&mut self, key: ConnectionKey, now: Instant) {
+        if let Some(Client { http: Some(exchange), in_flight, .. }) = self.network.client(key) {
+            (*in_flight, exchange.since, exchange.goes_on) = (1, now, false);
+            self.node.request(client_id(key), 0, exchange.ask.request(), self.clock.micros(now));
+        }
     }
 
-    fn ask_node(&mut self, key: ConnectionKey, now: Instant) {
-        let Server { node, network, clock, .. } = self;
-        let Some(Connection { state: ConnectionState::Client(client), .. }) = network.get_mut(key) else { return };
-        if let Some(exchange) = &mut client.http {
-            client.in_flight = 1;
-            node.request(client_id(key), 0, exchange.ask.request(), clock.micros(now));
-            exchange.asked(now);
+    /// Repeats the requests that have failed since the last tick.
+    pub(super) fn retry_http(&mut self, now: Instant) {
+        for key in std::mem::take(&mut self.network.retries) {
+            if let Some(Client { http: Some(exchange), in_flight: 1.., .. }) = self.network.client(key) {
+                self.node.request(client_id(key), 0, exchange.ask.request(), self.clock.micros(now));
+            }
         }
     }
 
@@ -157,38 +237,5 @@ impl Server {
         for key in late {
             self.network.end_late_request(key);
         }
-    }
-}
-
-/// Reads until there is a whole request, nothing is left, or the connection has had its share of the turn.
-fn next_task(stream: &mut Stream, exchange: &mut Exchange, request_bytes: &mut usize, call: CallId) -> Result<Option<Task>, StreamEnd> {
-    let mut taken = 0;
-    loop {
-        let pending = stream.input.pending();
-        match head::parse(pending) {
-            Ok(Some(head)) => {
-                let len = head.len + head.body_len;
-                if let Some(body) = pending.get(head.len..len) {
-                    *exchange = Exchange::of(&head, stream.received);
-                    let task = task(&head, body, call);
-                    stream.input.consume(len);
-                    *request_bytes += len;
-                    return Ok(Some(task));
-                }
-                if head.awaits_continue && !std::mem::replace(&mut exchange.continued, true) {
-                    stream.output.buffer().extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
-                }
-            }
-            Ok(None) => {}
-            Err(response) => {
-                *exchange = Exchange::new(stream.received);
-                exchange.closes = true;
-                return Ok(Some(Task::Respond(response)));
-            }
-        }
-        if !stream.readable || taken >= TURN_CONNECTION_BYTES_MAX {
-            return Ok(None);
-        }
-        taken += stream.fill()?;
     }
 }

@@ -79,6 +79,12 @@ pub(crate) const HTTP_BODY_LEN_MAX: usize = VALUE_LEN_MAX;
 /// Time for the response to an HTTP request. Most programs that use HTTP have no time limit of their own.
 pub(crate) const HTTP_ANSWER_MAX: Duration = Duration::from_secs(10);
 
+/// How long a node repeats an HTTP request that has failed because there was no leader, or that leader was busy.
+pub(crate) const HTTP_RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// The same for a watch, which has waited for a leader already.
+pub(crate) const HTTP_WATCH_RETRY_MAX: Duration = Duration::from_secs(1);
+
 /// How long a watch over HTTP is silent. Then it sends a line, which finds clients that have disconnected.
 pub(crate) const HTTP_WATCH_MS: u32 = 15_000;
 
@@ -144,12 +150,13 @@ pub(crate) const CLOSED_LINES_PER_SECOND_MAX: u32 = 5;
 /// The same refusal is logged again after this time.
 pub(crate) const REFUSAL_REPEATED: Duration = Duration::from_secs(60);
 
-/// Wrong tokens from one address within this time are counted together.
-pub(crate) const WRONG_TOKENS_COUNTED: Duration = Duration::from_secs(60);
+/// Memory of all connections with TLS that are not authenticated. Above it, the oldest ones of the address with the most are closed.
+pub(crate) const UNAUTHENTICATED_BYTES_MAX: usize = 20 << 20;
 
-/// After so many wrong tokens, those from the same address are not looked at until the minute is over. A token has 256 random bits, so this only saves work;
-/// a program with an old token must not block others at its address.
-pub(crate) const WRONG_TOKENS_MAX: u32 = 100;
+/// What such a connection counts with: its session, and once it has sent something, buffers and twice what it has sent.
+pub(crate) fn unauthenticated_bytes(received_len: usize) -> usize {
+    if received_len == 0 { 4 << 10 } else { (24 << 10) + 2 * received_len }
+}
 
 /// Connections from one address that fail before their greeting, in a second. Until it is over, new ones from there are closed at once: a TLS handshake is work
 /// for this node. One program that greets wrongly tries again less often than this, so it blocks no others at its address.

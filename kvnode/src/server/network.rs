@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::Shutdown;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::limits::QUEUE_CAPACITY_KEPT;
@@ -15,11 +16,13 @@ use wire::{PeerFrame, Purpose, Reply};
 
 use crate::apply_trace::ApplyTrace;
 use crate::audit_log::AuditLog;
+use crate::requests::shares::{Account, Resource};
 
 use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind};
 use super::http::exchange::Exchange;
 use super::limits::{
     CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, LINK_OUTPUT_BYTES_MAX, clients_input_bytes_max, clients_output_bytes_max,
+    unauthenticated_bytes,
 };
 use super::peer_links::PeerLinks;
 use super::stream::Output;
@@ -30,14 +33,18 @@ pub(crate) struct Network {
     connections: SlotMap<ConnectionKey, Connection>,
     client_count: usize,
     incoming_count: usize,
-    /// Unsent reply bytes of all clients.
-    clients_output: usize,
-    clients_output_max: usize,
-    /// Memory for incomplete requests of all clients, beyond the first buffer of each.
-    pub(crate) clients_input: usize,
+    /// The limit of unsent reply bytes of all clients.
+    pub(crate) clients_output_max: usize,
+    /// The limit of memory for incomplete requests of all clients, beyond the first buffer of each.
     pub(crate) clients_input_max: usize,
     /// Clients with replies that wait for room in the output, oldest first.
     awaiting_room: VecDeque<ConnectionKey>,
+    /// Clients that are not read because their user has had its share of the turn, by account.
+    deferred: BTreeMap<u64, (Rc<Account>, Vec<ConnectionKey>)>,
+    /// HTTP requests that are made again at the next tick.
+    pub(crate) retries: Vec<ConnectionKey>,
+    /// Memory of connections with TLS that are not authenticated.
+    pub(crate) unauthenticated_bytes: usize,
     peer_queues: WorkQueues,
     client_queues: WorkQueues,
     /// How long one step of a turn may work for clients.
@@ -81,9 +88,10 @@ impl Network {
             connections: SlotMap::with_key(),
             client_count: 0,
             incoming_count: 0,
-            clients_output: 0,
             clients_output_max: clients_output_bytes_max(memory),
-            clients_input: 0,
+            deferred: BTreeMap::new(),
+            retries: Vec::new(),
+            unauthenticated_bytes: 0,
             clients_input_max: clients_input_bytes_max(memory),
             awaiting_room: VecDeque::new(),
             peer_queues: WorkQueues::default(),
@@ -124,6 +132,7 @@ impl Network {
             self.remove(key);
             return Err(error);
         }
+        self.count_unauthenticated(key);
         Ok(key)
     }
 
@@ -143,7 +152,7 @@ impl Network {
         let mut connection = self.connections.remove(key)?;
         self.client_count -= usize::from(connection.accepted_by == Some(ListenerKind::Client));
         self.incoming_count -= usize::from(connection.accepted_by == Some(ListenerKind::Peer));
-        self.uncount(&connection.state);
+        self.unauthenticated_bytes -= connection.unauthenticated_bytes;
         // Dropping the socket would do the same, so an error does not matter.
         let _ = self.registry.deregister(connection.stream.socket.tcp_mut());
         match connection.state {
@@ -158,13 +167,6 @@ impl Network {
         Some(connection)
     }
 
-    fn uncount(&mut self, state: &ConnectionState) {
-        if let ConnectionState::Client(Client { counted_bytes: [output, input], .. }) = state {
-            self.clients_output -= output;
-            self.clients_input -= input;
-        }
-    }
-
     /// Ends our side of a connection on which everything is sent, and waits for the other side: closing with unread input would send a reset, and the last
     /// response could be lost.
     pub(crate) fn linger(&mut self, key: ConnectionKey) {
@@ -172,8 +174,7 @@ impl Network {
         let Some(connection) = self.connections.get_mut(key) else { return };
         connection.stream.socket.finish();
         let _ = connection.stream.socket.tcp().shutdown(Shutdown::Write); // it may have ended by itself
-        let state = std::mem::replace(&mut connection.state, ConnectionState::Closing { since });
-        self.uncount(&state);
+        connection.state = ConnectionState::Closing { since };
     }
 
     /// Whether messages can be sent to this peer.
@@ -236,6 +237,38 @@ impl Network {
         if let Some(connection) = self.connections.get_mut(key) {
             connection.stream.input.return_memory(&mut self.read_buffer);
         }
+        self.count_unauthenticated(key);
+    }
+
+    fn count_unauthenticated(&mut self, key: ConnectionKey) {
+        let Some(connection) = self.connections.get_mut(key) else { return };
+        let counts = connection.greeting_slot.is_some() && connection.stream.socket.is_encrypted();
+        let bytes = if counts { unauthenticated_bytes(connection.stream.socket.received_len()) } else { 0 };
+        self.unauthenticated_bytes += bytes;
+        self.unauthenticated_bytes -= std::mem::replace(&mut connection.unauthenticated_bytes, bytes);
+    }
+
+    pub(crate) fn client(&mut self, key: ConnectionKey) -> Option<&mut Client> {
+        if let ConnectionState::Client(client) = &mut self.connections.get_mut(key)?.state { Some(client) } else { None }
+    }
+
+    /// Reads this client when its user may work again.
+    pub(crate) fn defer(&mut self, key: ConnectionKey) {
+        if let Some(client) = self.client(key)
+            && !std::mem::replace(&mut client.is_deferred, true)
+        {
+            let account = Rc::clone(client.account());
+            self.deferred.entry(account.id).or_insert((account, Vec::new())).1.push(key);
+        }
+    }
+
+    /// Call it after each turn.
+    pub(crate) fn resume_deferred(&mut self) {
+        let due: Vec<_> = self.deferred.extract_if(.., |_, (account, _)| account.may_work()).flat_map(|(_, (_, keys))| keys).collect();
+        for key in &due {
+            self.client(*key).into_iter().for_each(|client| client.is_deferred = false);
+        }
+        self.queue_first(ListenerKind::Client, &due);
     }
 
     pub(crate) fn queues(&mut self, kind: ListenerKind) -> &mut WorkQueues {
@@ -276,31 +309,24 @@ impl Network {
         }
     }
 
-    /// Whether the unsent replies of all clients have reached their limit.
-    pub(crate) fn is_output_full(&self) -> bool {
-        self.clients_output >= self.clients_output_max
-    }
-
     /// Updates the totals after a client's buffers have changed.
     pub(crate) fn update_usage(&mut self, key: ConnectionKey) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let ConnectionState::Client(client) = &mut connection.state else { return };
-        let now = [connection.stream.output.len(), connection.stream.input.allocated_len().saturating_sub(READ_BUFFER_LEN)];
-        let before = std::mem::replace(&mut client.counted_bytes, now);
-        self.clients_output = self.clients_output - before[0] + now[0];
-        self.clients_input = self.clients_input - before[1] + now[1];
+        client.output.resize(connection.stream.output.len());
+        let body_len = client.http.as_ref().map_or(0, |exchange| exchange.body_len());
+        client.input.resize((connection.stream.input.allocated_len() + body_len).saturating_sub(READ_BUFFER_LEN));
     }
 
     /// Calls `notify` for each waiting client that has room for replies again.
     pub(crate) fn clients_with_room(&mut self, mut notify: impl FnMut(ConnectionKey)) {
-        if self.is_output_full() {
-            return;
-        }
         for _ in 0..self.awaiting_room.len() {
             let Some(key) = self.awaiting_room.pop_front() else { return };
             let Some(connection) = self.connections.get_mut(key) else { continue };
             let ConnectionState::Client(client) = &mut connection.state else { continue };
-            if connection.stream.output.len() < CLIENT_OUTPUT_BYTES_MAX {
+            if connection.stream.output.len() < CLIENT_OUTPUT_BYTES_MAX
+                && client.account().has_room_of(Resource::Output, self.clients_output_max)
+            {
                 client.awaits_room = false;
                 notify(key);
             } else {
@@ -412,6 +438,16 @@ impl Outbox for Network {
         }
     }
 
+    fn forward(&mut self, to: NodeId, frame: &[u8]) {
+        match self.link_output(to, Purpose::Entries) {
+            Some((key, output)) if PeerLinks::has_room(Purpose::Entries, output.len(), frame.len(), LINK_OUTPUT_BYTES_MAX) => {
+                output.buffer().extend_from_slice(frame);
+                self.mark_unsent(key);
+            }
+            _ => drop(self.overflowed.insert((to, Purpose::Entries))),
+        }
+    }
+
     fn flush(&mut self) {
         self.flush_all();
     }
@@ -424,7 +460,7 @@ impl Outbox for Network {
         self.trace(ApplyTrace::flush);
     }
 
-    fn audited(&mut self, record: &AuditRecord) {
+    fn audited(&mut self, record: AuditRecord) {
         if let Some(audit) = &mut self.audit {
             audit.add(record);
         }
@@ -439,9 +475,10 @@ impl Outbox for Network {
             None => wire::encode_reply(request_id, reply, output),
             Some(_) if client.in_flight == 0 => return, // too late
             Some(exchange) => {
-                let leader = if let Reply::NotLeader { leader, .. } = reply { *leader } else { None };
-                let leader = leader.and_then(|leader| self.http_addrs.get(&leader)).filter(|address| !address.is_empty());
-                exchange.reply(reply, leader.map(String::as_str), output);
+                if exchange.retries(reply, self.now) {
+                    return self.retries.push(key);
+                }
+                exchange.reply(reply, output);
             }
         }
         client.in_flight = client.in_flight.saturating_sub(1);
@@ -450,12 +487,11 @@ impl Outbox for Network {
     }
 
     fn room(&mut self, client: ClientId) -> usize {
-        let is_output_full = self.is_output_full();
         let key = KeyData::from_ffi(client.0).into();
         let Some(connection) = self.connections.get_mut(key) else { return usize::MAX };
         let ConnectionState::Client(client) = &mut connection.state else { return usize::MAX };
         let unsent = connection.stream.output.len();
-        if unsent < CLIENT_OUTPUT_BYTES_MAX && !is_output_full {
+        if unsent < CLIENT_OUTPUT_BYTES_MAX && client.account().has_room_of(Resource::Output, self.clients_output_max) {
             return usize::MAX;
         }
         if !std::mem::replace(&mut client.awaits_room, true) {

@@ -1,28 +1,41 @@
 //! The latest changes of keys, for clients that watch them. Each node keeps its own: they are in no snapshot and in no digest. The oldest are dropped
 //! when they exceed a limit.
+//!
+//! The keys are divided into parts by the prefixes that users may write, and the largest part gives way. So a user who changes many keys pushes out only the
+//! changes under its own prefix.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Included, Unbounded};
 
+use itertools::Itertools;
 use raft::Index;
-use wire::ChangeKind;
 use wire::limits::CHANGES_LEN_MAX;
+use wire::{ChangeKind, Grant, Role, prefixes_of};
 
-use crate::limits::{CHUNK_CHANGES_MAX, CHUNK_DATA_BYTES, HISTORY_BYTES_MAX, HISTORY_STEPS_MAX};
+use crate::limits::{CHUNK_CHANGES_MAX, CHUNK_DATA_BYTES, FORMER_HISTORY_PARTS_MAX, HISTORY_BYTES_MAX, HISTORY_STEPS_MAX};
 
-/// Changes in large chunks: adding one copies its bytes, and rarely allocates.
 pub(crate) struct History {
-    /// All changes after this position are here.
-    complete_after: Index,
-    older: VecDeque<Chunk>,
-    newest: Chunk,
-    /// Memory of the older chunks.
-    older_bytes: usize,
-    /// The last position, and the encoded length of its changes.
-    last: (Index, usize),
+    /// By prefix. A key belongs to the longest one that is granted. The empty prefix is always there.
+    parts: BTreeMap<Box<[u8]>, Part>,
+    /// The other prefixes that are granted now. A part outlives its grant.
+    granted: BTreeSet<Box<[u8]>>,
+    /// Memory of all parts.
+    bytes: usize,
     bytes_max: usize,
 }
 
+/// Changes in large chunks: adding one copies its bytes, and rarely allocates.
 #[derive(Default)]
+struct Part {
+    /// All changes after this position are here.
+    complete_after: Index,
+    chunks: VecDeque<Chunk>,
+    /// Memory of the chunks.
+    bytes: usize,
+    /// The last position, and the encoded length of its deletes.
+    last: (Index, usize),
+}
+
 struct Chunk {
     /// In the order of the log.
     changes: Vec<Change>,
@@ -67,89 +80,70 @@ impl Default for History {
 impl History {
     /// Begins after this position.
     pub(crate) fn new(oldest: Index, bytes_max: usize) -> History {
-        History { complete_after: oldest, older: VecDeque::new(), newest: Chunk::default(), older_bytes: 0, last: (oldest, 0), bytes_max }
+        let all = Part { complete_after: oldest, ..Part::default() };
+        History { parts: BTreeMap::from([(Box::default(), all)]), granted: BTreeSet::new(), bytes: 0, bytes_max }
+    }
+
+    /// These are the roles of all users now.
+    pub(crate) fn divide<'a>(&mut self, grants: impl Iterator<Item = &'a Grant>) {
+        self.granted =
+            grants.filter(|grant| Role::Write <= grant.role && !grant.prefix.is_empty()).map(|grant| grant.prefix[..].into()).collect();
+        let former = self.parts.iter().skip(1).filter(|(prefix, _)| !self.granted.contains(*prefix));
+        let newest_first = former.map(|(prefix, part)| (part.last.0, prefix.clone())).sorted().rev();
+        for (last, prefix) in newest_first.skip(FORMER_HISTORY_PARTS_MAX) {
+            self.bytes -= self.parts.remove(&prefix).map_or(0, |part| part.bytes);
+            let wider = self.parts.entry(part_of(&self.granted, &prefix).into()).or_default();
+            wider.complete_after = wider.complete_after.max(last);
+            wider.last = wider.last.max((last, 0));
+        }
     }
 
     pub(crate) fn push(&mut self, position: Index, kind: ChangeKind, key: &[u8], version: u64, value: &[u8], leased: bool) {
-        let before = if self.last.0 == position { self.last.1 } else { 0 };
-        self.last = (position, before + CHANGE_OVERHEAD + key.len() + value.len());
-        if self.last.1 <= CHANGES_LEN_MAX {
-            self.add(position, Some(kind), key, version, value, leased);
-        } else {
-            self.summarize(position, key);
-        }
-    }
-
-    /// An entry may delete a million keys. So that these do not push out all others, only their common prefix is kept.
-    fn summarize(&mut self, position: Index, key: &[u8]) {
-        let mut common = key.to_vec();
-        while let Some(other) = self.pop_at(position) {
-            let len = common.iter().zip(&other).take_while(|(one, other)| one == other).count();
-            common.truncate(len);
-        }
-        self.add(position, None, &common, 0, &[], false);
-    }
-
-    /// Removes the last change if it is of this position, and returns its key.
-    fn pop_at(&mut self, position: Index) -> Option<Vec<u8>> {
-        if self.newest.changes.is_empty() {
-            let last = self.older.pop_back()?;
-            self.older_bytes -= last.bytes();
-            self.newest = last;
-        }
-        let change = self.newest.changes.pop_if(|change| change.position == position)?;
-        let key = self.newest.data[change.key_start as usize..change.value_start as usize].to_vec();
-        self.newest.data.truncate(change.key_start as usize);
-        Some(key)
-    }
-
-    fn add(&mut self, position: Index, kind: Option<ChangeKind>, key: &[u8], version: u64, value: &[u8], leased: bool) {
-        if !self.newest.has_room(key.len() + value.len()) {
-            self.begin_chunk(key.len() + value.len());
-        }
-        self.newest.push(position, kind, key, version, value, leased);
-    }
-
-    /// `len` is that of the data for which the newest chunk has no room.
-    fn begin_chunk(&mut self, len: usize) {
-        let mut next = Chunk::default();
-        let full = std::mem::take(&mut self.newest);
-        if full.last().is_some() {
-            self.older_bytes += full.bytes();
-            self.older.push_back(full);
-        }
-        while self.older_bytes > self.bytes_max
-            && let Some(dropped) = self.older.pop_front()
-        {
-            self.older_bytes -= dropped.bytes();
-            self.complete_after = dropped.last().unwrap_or(self.complete_after);
-            next = dropped;
-        }
+        let prefix = part_of(&self.granted, key);
+        let part = match self.parts.get_mut(prefix) {
+            Some(part) => part,
+            None => self.parts.entry(prefix.into()).or_default(),
+        };
+        self.bytes -= part.bytes;
         // With a low limit, as in simulations, chunks are smaller.
-        let data_bytes = CHUNK_DATA_BYTES.min(self.bytes_max / 8);
-        // The memory of a dropped chunk is used again, unless it had to be larger for a long value.
-        if next.data.capacity() != data_bytes || len > data_bytes {
-            let changes_max = CHUNK_CHANGES_MAX.min(1 + data_bytes / 64);
-            next = Chunk { changes: Vec::with_capacity(changes_max), data: Vec::with_capacity(len.max(data_bytes)) };
+        part.push(ChangeRef { position, kind: Some(kind), key, version, value, leased }, CHUNK_DATA_BYTES.min(self.bytes_max / 8));
+        self.bytes += part.bytes;
+        let newest_bytes = part.chunks.back().map_or(0, Chunk::bytes);
+        while self.bytes.saturating_sub(newest_bytes) > self.bytes_max {
+            let largest = self.parts.values_mut().max_by_key(|part| part.bytes).expect("there are parts");
+            self.bytes -= largest.drop_oldest();
         }
-        next.changes.clear();
-        next.data.clear();
-        self.newest = next;
     }
 
-    /// All changes after `since`, in the order of the log.
-    pub(crate) fn after(&self, since: Index) -> Result<impl Iterator<Item = ChangeRef<'_>>, Gone> {
-        if since < self.complete_after {
-            return Err(Gone(self.complete_after));
+    /// For each part that lacks changes after `since`: a summary, at the last position that it lacks.
+    pub(crate) fn lost(&self, since: Index) -> impl Iterator<Item = ChangeRef<'_>> {
+        let parts = self.parts.iter().filter(move |(_, part)| since < part.complete_after);
+        parts.map(|(prefix, part)| ChangeRef::summary(part.complete_after, prefix))
+    }
+
+    /// The kept changes after `since`, in the order of the log, in the parts whose summary `is_watched`.
+    pub(crate) fn kept(&self, since: Index, is_watched: impl Fn(&ChangeRef<'_>) -> bool) -> impl Iterator<Item = ChangeRef<'_>> {
+        let parts = self.parts.iter().filter(move |(prefix, part)| since < part.last.0 && is_watched(&ChangeRef::summary(since, prefix)));
+        parts.map(move |(_, part)| part.after(since)).kmerge_by(|one, other| one.position < other.position)
+    }
+
+    /// The same, unless some of them are missing.
+    pub(crate) fn after(
+        &self,
+        since: Index,
+        is_watched: impl Fn(&ChangeRef<'_>) -> bool,
+    ) -> Result<impl Iterator<Item = ChangeRef<'_>>, Gone> {
+        match self.lost(since).filter(&is_watched).map(|summary| summary.position).max() {
+            Some(oldest) => Err(Gone(oldest)),
+            None => Ok(self.kept(since, is_watched)),
         }
-        let first = self.older.partition_point(|chunk| chunk.last() <= Some(since));
-        Ok(self.older.range(first..).chain([&self.newest]).flat_map(move |chunk| chunk.after(since)))
     }
 
     /// An upper bound of the length of all changes after `since`.
     pub(crate) fn len_after(&self, since: Index) -> usize {
-        let is_in_newest = self.newest.changes.first().is_none_or(|first| first.position <= since);
-        if is_in_newest { self.newest.after(since).map(ChangeRef::len).sum() } else { usize::MAX }
+        let mut changes = self.kept(since, |_| true);
+        let len = changes.by_ref().take(CHUNK_CHANGES_MAX).map(ChangeRef::len).sum();
+        if changes.next().is_none() { len } else { usize::MAX }
     }
 
     /// The changes after `since` for which `is_watched` returns true, and the position up to which there are no others. At most up to
@@ -164,9 +158,9 @@ impl History {
     ) -> Result<(Index, Vec<wire::Change>), Gone> {
         let (mut found, mut bytes): (Vec<wire::Change>, usize) = (Vec::new(), 0);
         let mut position = since;
-        for (passed, change) in self.after(since)?.enumerate() {
+        for (passed, change) in self.after(since, &is_watched)?.enumerate() {
             if change.kind.is_none() && is_watched(&change) {
-                return if found.is_empty() { Err(Gone(change.position)) } else { Ok((position, found)) };
+                return before(change.position, found);
             }
             if change.position != position && (bytes >= bytes_max || passed >= HISTORY_STEPS_MAX) {
                 return Ok((position, found));
@@ -178,12 +172,70 @@ impl History {
             bytes += if keys_only { CHANGE_OVERHEAD + change.key.len() } else { change.len() };
             found.extend(change.to_wire(keys_only));
             if bytes > CHANGES_LEN_MAX {
-                // The changes of this position go into the next reply.
-                found.retain(|change| change.position < position);
-                return found.last().map(|last| last.position).map(|last| (last, found)).ok_or(Gone(position));
+                return before(position, found);
             }
         }
         Ok((applied, found))
+    }
+}
+
+/// The changes of `position` do not fit into this reply. If they are its first ones, they fit into none.
+fn before(position: Index, mut found: Vec<wire::Change>) -> Result<(Index, Vec<wire::Change>), Gone> {
+    found.retain(|change| change.position < position);
+    found.last().map(|last| last.position).map(|last| (last, found)).ok_or(Gone(position))
+}
+
+fn part_of<'a>(granted: &'a BTreeSet<Box<[u8]>>, key: &[u8]) -> &'a [u8] {
+    let floor = |key: &[u8]| granted.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|prefix| (&**prefix, ()));
+    prefixes_of(key, floor).next().map_or(b"", |(prefix, ())| prefix)
+}
+
+impl Part {
+    fn push(&mut self, change: ChangeRef<'_>, chunk_bytes_max: usize) {
+        let before = if self.last.0 == change.position { self.last.1 } else { 0 };
+        self.last = (change.position, before + if change.kind == Some(ChangeKind::Delete) { change.len() } else { 0 });
+        if self.last.1 <= CHANGES_LEN_MAX {
+            return self.add(change, chunk_bytes_max);
+        }
+        // The deletion of a prefix may have a million keys. So that these do not push out all others, only their common prefix is kept.
+        let mut common = change.key;
+        while let Some(other) = self.pop_delete(change.position) {
+            common = &common[..common.iter().zip(&other).take_while(|(one, other)| one == other).count()];
+        }
+        self.add(ChangeRef::summary(change.position, common), chunk_bytes_max);
+    }
+
+    /// Removes the last change if it is a delete or a summary of this position, and returns its key. Keys that expire there may be anywhere, so they stay.
+    fn pop_delete(&mut self, position: Index) -> Option<Vec<u8>> {
+        self.bytes -= self.chunks.pop_back_if(|chunk| chunk.changes.is_empty()).map_or(0, |chunk| chunk.bytes());
+        let newest = self.chunks.back_mut()?;
+        let change = newest.changes.pop_if(|change| change.position == position && change.kind != Some(ChangeKind::Expire))?;
+        Some(newest.data.drain(change.key_start as usize..).collect())
+    }
+
+    fn add(&mut self, change: ChangeRef<'_>, chunk_bytes_max: usize) {
+        let len = change.key.len() + change.value.len();
+        if !self.chunks.back().is_some_and(|newest| newest.has_room(len)) {
+            let data_bytes = chunk_bytes_max.min(self.bytes); // a part with few changes stays small
+            let changes = Vec::with_capacity(CHUNK_CHANGES_MAX.min(1 + data_bytes / 64));
+            let chunk = Chunk { changes, data: Vec::with_capacity(len.max(data_bytes)) };
+            self.bytes += chunk.bytes();
+            self.chunks.push_back(chunk);
+        }
+        self.chunks.back_mut().expect("it has one").push(change);
+    }
+
+    /// Returns the freed bytes.
+    fn drop_oldest(&mut self) -> usize {
+        let dropped = self.chunks.pop_front().expect("the largest part has chunks");
+        self.complete_after = self.complete_after.max(dropped.last().unwrap_or_default());
+        self.bytes -= dropped.bytes();
+        dropped.bytes()
+    }
+
+    fn after(&self, since: Index) -> impl Iterator<Item = ChangeRef<'_>> {
+        let first = self.chunks.partition_point(|chunk| chunk.last() <= Some(since));
+        self.chunks.range(first..).flat_map(move |chunk| chunk.after(since))
     }
 }
 
@@ -195,7 +247,7 @@ impl Chunk {
         self.changes.len() < self.changes.capacity() && self.data.len() + len <= self.data.capacity()
     }
 
-    fn push(&mut self, position: Index, kind: Option<ChangeKind>, key: &[u8], version: u64, value: &[u8], leased: bool) {
+    fn push(&mut self, ChangeRef { position, kind, key, version, value, leased }: ChangeRef<'_>) {
         let [key_start, value_start, value_end] =
             [0, key.len(), key.len() + value.len()].map(|len| u32::try_from(self.data.len() + len).expect("a chunk is short"));
         self.data.extend_from_slice(key);
@@ -222,6 +274,11 @@ impl Chunk {
 }
 
 impl ChangeRef<'_> {
+    /// Stands for changes of any keys with this prefix.
+    fn summary(position: Index, prefix: &[u8]) -> ChangeRef<'_> {
+        ChangeRef { position, kind: None, key: prefix, version: 0, value: &[], leased: false }
+    }
+
     /// Its encoded length.
     fn len(self) -> usize {
         CHANGE_OVERHEAD + self.key.len() + self.value.len()
@@ -272,7 +329,7 @@ mod tests {
             keyspace.apply(Index(index), 0, &op);
         }
         let changes: Vec<_> =
-            keyspace.history.after(Index(0)).unwrap().map(|c| (c.position.0, c.kind.unwrap(), c.version, c.value)).collect();
+            keyspace.history.after(Index(0), |_| true).unwrap().map(|c| (c.position.0, c.kind.unwrap(), c.version, c.value)).collect();
         assert_eq!(
             changes,
             [
@@ -289,11 +346,11 @@ mod tests {
     #[test]
     fn the_oldest_changes_are_dropped_and_said_to_be_gone() {
         let history = history(20_000, 1 << 20);
-        let Err(Gone(oldest)) = history.after(Index(0)).map(drop) else { panic!("two megabytes are kept") };
+        let Err(Gone(oldest)) = history.after(Index(0), |_| true).map(drop) else { panic!("two megabytes are kept") };
         assert!((5_000..15_000).contains(&oldest.0), "{oldest}");
-        assert_eq!(history.after(Index(oldest.0 - 1)).map(drop), Err(Gone(oldest)));
+        assert_eq!(history.after(Index(oldest.0 - 1), |_| true).map(drop), Err(Gone(oldest)));
         for since in [oldest.0, oldest.0 + 1, oldest.0 + 1000, 19_999, 20_000, 20_001] {
-            let found = history.after(Index(since)).unwrap().map(|change| change.position.0);
+            let found = history.after(Index(since), |_| true).unwrap().map(|change| change.position.0);
             assert!(found.eq(since + 1..=20_000), "after {since}");
         }
     }
@@ -304,8 +361,8 @@ mod tests {
         for position in [1, 2] {
             (0..1500).for_each(|_| history.push(Index(position), ChangeKind::Put, b"k", 1, b"", false));
         }
-        assert_eq!(history.after(Index(1)).map(drop), Err(Gone(Index(2))));
-        assert_eq!(history.after(Index(2)).unwrap().count(), 0);
+        assert_eq!(history.after(Index(1), |_| true).map(drop), Err(Gone(Index(2))));
+        assert_eq!(history.after(Index(2), |_| true).unwrap().count(), 0);
     }
 
     #[test]
@@ -351,7 +408,7 @@ mod tests {
     #[test]
     fn a_reply_looks_at_a_limited_number_of_changes() {
         let history = history(HISTORY_STEPS_MAX as u64 + 9, NO_LIMIT);
-        let read = history.read(Index(0), Index(1 << 20), NO_LIMIT, false, |_| false);
+        let read = history.read(Index(0), Index(1 << 20), NO_LIMIT, false, |change| change.kind.is_none());
         assert_eq!(read, Ok((Index(HISTORY_STEPS_MAX as u64), vec![])));
     }
 }

@@ -3,7 +3,7 @@
 //! Nodes that have applied the same entries produce the same content: users by name, sessions and leases by id, locks by name, keys in byte order, and nothing specific to a node.
 
 use data::SnapshotMeta;
-use wire::image::{ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len};
+use wire::image::{HorizonImage, ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len};
 use wire::{LeaseId, User};
 
 use super::State;
@@ -22,6 +22,7 @@ pub(crate) struct ImageEncoder {
     head: Option<ImageHead>,
     /// The same.
     users: Vec<User>,
+    horizons: Vec<HorizonImage>,
     sessions: Option<ViewId>,
     leases: Option<ViewId>,
     locks: Option<ViewId>,
@@ -48,10 +49,12 @@ impl ImageEncoder {
             level: level.clone(),
             formed: members.formed(),
             members: members.image(),
+            removed: members.removed().to_vec(),
         };
         ImageEncoder {
             head: Some(head),
             users: users.list(),
+            horizons: sessions.horizons().collect(),
             sessions: Some(sessions.open_view(position)),
             leases: Some(keyspace.leases.open_view(position)),
             locks: Some(keyspace.locks.open_view(position)),
@@ -65,10 +68,11 @@ impl ImageEncoder {
         if let Some(head) = self.head.take() {
             head.encode(out);
             self.users.drain(..).for_each(|user| user.encode(out));
+            self.horizons.drain(..).for_each(|horizon| horizon.encode(out));
         }
         if let Some(view) = self.sessions {
-            let is_read = state.sessions.read_view(view, |session| {
-                session.encode(out);
+            let is_read = state.sessions.read_view(view, |user, session| {
+                session.encode(user, out);
                 out.len() < end
             });
             if let Some(status) = end_part(&mut self.sessions, is_read) {
@@ -190,11 +194,15 @@ impl Loading {
                     Err(ImageError::Order)
                 }
             }
-            (Record::Session(session), Some(_)) if leases.count() == 0 && !has_keys => match self.sessions.restore(session) {
+            (Record::Horizon(horizon), Some(_)) if self.sessions.count() == 0 => {
+                self.sessions.restore_horizon(horizon);
+                Ok(())
+            }
+            (Record::Session(user, session), Some(_)) if leases.count() == 0 && !has_keys => match self.sessions.restore(&user, session) {
                 true => Ok(()),
                 false => Err(ImageError::Order),
             },
-            (Record::Lease(lease), Some(_)) if locks.is_empty() && !has_keys && leases.restore(lease) => Ok(()),
+            (Record::Lease(lease), Some(_)) if locks.is_empty() && !has_keys && leases.restore(&lease) => Ok(()),
             (Record::Claim(claim), Some(_)) if !has_keys && leases.contains(claim.lease) && locks.restore(&claim) => {
                 leases.joined(claim.lease);
                 Ok(())
@@ -218,7 +226,7 @@ impl Loading {
         let Some(head) = head.filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts) else {
             return Err(found);
         };
-        let members = Members::restored(head.formed, &head.members);
+        let members = Members::restored(head.formed, &head.members, head.removed);
         let state = State {
             keyspace: keyspace.with_deleted_version_max(head.deleted_version_max),
             sessions,
@@ -373,7 +381,7 @@ mod tests {
         for session in 0..41 {
             for seq in 1..10 {
                 let call = CallId { session: SessionId(session), birth_index: Index(9), seq, first_unanswered: 1 };
-                assert_eq!(image.sessions.check(&call), state.sessions.check(&call), "session {session} call {seq}");
+                assert_eq!(image.sessions.check("", &call), state.sessions.check("", &call), "session {session} call {seq}");
             }
         }
     }
@@ -430,10 +438,11 @@ mod tests {
             level: wire::ClusterLevel::first(),
             formed: true,
             members: Vec::new(),
+            removed: Vec::new(),
         };
         head.encode(&mut unordered);
-        session(1).encode(&mut unordered);
-        session(2).encode(&mut unordered);
+        session(1).encode("", &mut unordered);
+        session(2).encode("", &mut unordered);
         assert_eq!(load(&unordered, 64).err(), Some(ImageError::Order), "two sessions active at one index");
     }
 
@@ -442,7 +451,7 @@ mod tests {
         let mut state = State::with_members();
         state.level = wire::ClusterLevel { level: wire::LEVEL_MAX + 1, version: "9.8.7".to_owned(), pinned: None };
         let mut content = state.take(1 << 20, |_| {});
-        content.extend_from_slice(b"more"); // a field of the head, which is the only record
+        content.extend_from_slice(b"\0\0xy"); // no removed names, and a later field of the head, which is the only record
         let len = u32::from_le_bytes(content[1..5].try_into().unwrap()) + 4;
         content[1..5].copy_from_slice(&len.to_le_bytes());
         content.extend_from_slice(&[4, 0, 0, 0, 0]); // a record of an unknown type

@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::rc::Rc;
 
 use crc32c::{crc32c, crc32c_append};
 use raft::Index;
@@ -13,7 +14,7 @@ use wire::command::{Expect, Op};
 use wire::image::KeyImage;
 use wire::limits::{ENDED_PER_ENTRY_MAX, VALUE_LEN_MAX};
 use wire::transaction::{Condition, KeyWrite, Transaction};
-use wire::{ClaimState, LeaseId, LeaseOp, LockClaim, LockOp, NewLease};
+use wire::{ClaimState, Holder, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Role, User};
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
@@ -74,6 +75,24 @@ impl Keyspace {
             }
         };
         Written { outcome, version, position: index }
+    }
+
+    /// Names the holder of the lease and the claim that `op` has just made at `index`, if it has.
+    pub(crate) fn set_holder(&mut self, index: Index, op: &Op<'_>, holder: Holder) {
+        let holder = Rc::new(holder);
+        self.leases.set_holder(LeaseId::granted_at(index), &holder);
+        if let Op::Lock(lock) = op {
+            self.locks.set_holder((lock.name().into(), index), &holder);
+        }
+    }
+
+    /// The length of the stored values that `op` must read or may have to copy.
+    pub(crate) fn changed_len(&self, op: &Op<'_>) -> usize {
+        match op {
+            Op::Transaction(transaction) => transaction.writes().map(|write| self.changed_len(&write.into())).sum(),
+            Op::Append { key, .. } | Op::Incr { key, .. } => self.value_len(key),
+            _ => 0,
+        }
     }
 
     /// Deletes up to `count` keys that begin with `prefix`. Returns how many.
@@ -162,6 +181,11 @@ impl Keyspace {
         Some(slice)
     }
 
+    /// See `Views::set_owner`.
+    pub(crate) fn set_view_owner(&mut self, id: ViewId, owner: u64) {
+        self.views.set_owner(id, owner);
+    }
+
     pub(crate) fn close_view(&mut self, id: ViewId) {
         self.checked_views.remove(&id);
         self.views.retire(id);
@@ -172,9 +196,9 @@ impl Keyspace {
         self.views.free_some(count);
     }
 
-    /// The claims of locks from this name on, by name, those of a lock in order.
-    pub(crate) fn claims(&self, from: &[u8], now_ms: u64) -> impl Iterator<Item = LockClaim> {
-        self.locks.list(from).map(move |Listed { name, token, lease, shared, held, cache }| LockClaim {
+    /// The claims of locks after this one, by name, those of a lock in order.
+    pub(crate) fn claims(&self, after: ClaimId, now_ms: u64) -> impl Iterator<Item = LockClaim> {
+        self.locks.list(after).map(move |Listed { name, token, lease, shared, held, cache }| LockClaim {
             name: name.to_vec(),
             token,
             shared,
@@ -184,14 +208,14 @@ impl Keyspace {
         })
     }
 
-    /// A key or lock of the lease that begins with none of these prefixes. The keys of a prefix are skipped, so this takes a step for each prefix, however
+    /// A key or lock of the lease that the user may not write. The keys of a prefix are skipped, so this takes a step for each prefix, however
     /// many keys there are.
-    pub(crate) fn outside_of(&self, lease: LeaseId, prefixes: &[&[u8]]) -> Option<Vec<u8>> {
+    pub(crate) fn outside_of(&self, lease: LeaseId, user: &User) -> Option<Vec<u8>> {
         let first = |next: &dyn Fn(&[u8]) -> Option<Vec<u8>>| {
             let mut from = Vec::new();
             loop {
                 let key = next(&from)?;
-                let Some(prefix) = prefixes.iter().find(|prefix| key.starts_with(prefix)) else { return Some(key) };
+                let Some(prefix) = user.granted(Role::Write, &key).min() else { return Some(key) };
                 from = wire::prefix_end(prefix)?;
             }
         };
@@ -332,7 +356,7 @@ impl Keyspace {
 
     /// Ends the claim of a cache, if it still exists. Its lease has the same index.
     pub(crate) fn end_cache(&mut self, token: Index) {
-        if let Some(claim) = self.locks.cache_of(LeaseId::granted_at(token)) {
+        if let Some(claim) = self.locks.cache(token) {
             self.release(&claim);
         }
     }
@@ -392,7 +416,7 @@ impl Keyspace {
         match condition {
             Condition::Absent => slot.is_none(),
             Condition::Present => slot.is_some(),
-            Condition::Value(value) => self.checked(key).is_some_and(|slot| slot.value == value),
+            Condition::Value(value) => self.value_len(key) == value.len() && self.checked(key).is_some_and(|slot| slot.value == value),
             Condition::Version(version) => slot.is_some_and(|slot| slot.version == version),
             Condition::UnchangedSince(position) => slot.is_some_and(|slot| slot.modified <= position),
             Condition::Locked(_) => unreachable!("it is about a lock"),

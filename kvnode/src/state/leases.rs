@@ -2,12 +2,13 @@
 //! end, the same entry on every node. So an election delays the end of a lease, but never advances it, and never restarts its TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use raft::Index;
 use wire::image::LeaseImage;
-use wire::{KeyLease, LeaseId, LeaseStatus, NewLease};
+use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 
-use crate::state::hash::mix;
+use crate::state::hash::{mix, mix_name};
 use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 
 /// Memory of a lease, in bytes.
@@ -20,6 +21,8 @@ pub(crate) struct Leases {
     table: BTreeMap<LeaseId, Lease>,
     /// By the cluster time at which they end.
     by_end: BTreeSet<(u64, LeaseId)>,
+    /// The leases of each user.
+    by_user: BTreeMap<String, BTreeSet<LeaseId>>,
     /// The keys of each lease.
     keys: BTreeSet<(LeaseId, Box<[u8]>)>,
     /// Memory of `keys`, in bytes.
@@ -39,6 +42,7 @@ struct Lease {
     is_own: bool,
     /// Keys, and claims of locks.
     key_count: u64,
+    holder: Rc<Holder>,
 }
 
 /// The next thing to delete for an expired lease.
@@ -83,7 +87,19 @@ impl Leases {
     /// Grants a lease. `is_own`: it is removed with the last of its keys.
     pub(crate) fn grant(&mut self, index: Index, time_ms: u64, ttl_ms: u64, is_own: bool) {
         let end_ms = time_ms.saturating_add(ttl_ms);
-        self.insert(LeaseId::granted_at(index), Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0 });
+        self.insert(LeaseId::granted_at(index), Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0, holder: Rc::default() });
+    }
+
+    /// Names the holder of a lease that the present entry may have granted.
+    pub(crate) fn set_holder(&mut self, id: LeaseId, holder: &Rc<Holder>) {
+        if let Some(lease) = self.table.get(&id).cloned() {
+            self.remove(id);
+            self.insert(id, Lease { holder: Rc::clone(holder), ..lease });
+        }
+    }
+
+    pub(crate) fn holder(&self, id: LeaseId) -> Option<&Holder> {
+        Some(&self.table.get(&id)?.holder)
     }
 
     /// Renews a lease. Returns false if it does not exist, or has ended.
@@ -165,12 +181,21 @@ impl Leases {
     fn insert(&mut self, id: LeaseId, lease: Lease) {
         self.digest = self.digest.wrapping_add(lease_digest(id, &lease));
         self.by_end.insert((lease.end_ms, id));
+        if !lease.holder.user.is_empty() {
+            self.by_user.entry(lease.holder.user.clone()).or_default().insert(id);
+        }
         self.table.insert(id, lease);
     }
 
     /// Removes a lease without keys.
     pub(crate) fn remove(&mut self, id: LeaseId) {
         let Some(lease) = self.table.remove(&id) else { return };
+        if let Some(of_user) = self.by_user.get_mut(&lease.holder.user)
+            && of_user.remove(&id)
+            && of_user.is_empty()
+        {
+            self.by_user.remove(&lease.holder.user);
+        }
         self.views.before_write(&id, &lease);
         self.digest = self.digest.wrapping_sub(lease_digest(id, &lease));
         self.by_end.remove(&(lease.end_ms, id));
@@ -184,26 +209,32 @@ impl Leases {
 
     /// Up to `count` leases with a higher id than `after`, and whether these are the last.
     pub(crate) fn list(&self, after: u64, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
-        let status = |(id, lease): (&LeaseId, &Lease)| LeaseStatus {
-            lease: *id,
-            ttl_ms: lease.ttl_ms,
-            remaining_ms: lease.end_ms.saturating_sub(now_ms),
-            key_count: lease.key_count,
+        self.page(next_id(after).into_iter().flat_map(|from| self.table.range(from..)).map(|(id, _)| *id), count, now_ms)
+    }
+
+    /// The same for the leases of a user. The one right after `after` is included if it has no owner, so that its client can ask for it.
+    pub(crate) fn list_of(&self, user: &str, after: u64, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
+        let unowned = next_id(after).filter(|id| self.holder(*id).is_some_and(|holder| holder.user.is_empty()));
+        let own = next_id(after).zip(self.by_user.get(user)).into_iter().flat_map(|(from, own)| own.range(from..).copied());
+        self.page(unowned.into_iter().chain(own), count, now_ms)
+    }
+
+    fn page(&self, mut ids: impl Iterator<Item = LeaseId>, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
+        let status = |lease| {
+            let Lease { ttl_ms, end_ms, key_count, .. } = self.table[&lease];
+            LeaseStatus { lease, ttl_ms, remaining_ms: end_ms.saturating_sub(now_ms), key_count }
         };
-        let from = after.checked_add(1).and_then(std::num::NonZeroU64::new).map(LeaseId);
-        let mut leases = from.into_iter().flat_map(|from| self.table.range(from..)).map(status);
-        let page = leases.by_ref().take(count).collect();
-        (page, leases.next().is_none())
+        (ids.by_ref().take(count).map(status).collect(), ids.next().is_none())
     }
 
     // Snapshots.
 
     /// Adds a lease from a snapshot, before its keys. Returns false if it exists already.
-    pub(crate) fn restore(&mut self, image: LeaseImage) -> bool {
-        let LeaseImage { id, ttl_ms, end_ms, renewed, is_own } = image;
+    pub(crate) fn restore(&mut self, image: &LeaseImage) -> bool {
+        let LeaseImage { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *image;
         let is_new = !self.table.contains_key(&id);
         if is_new {
-            self.insert(id, Lease { ttl_ms, end_ms, renewed, is_own, key_count: 0 });
+            self.insert(id, Lease { ttl_ms, end_ms, renewed, is_own, key_count: 0, holder: Rc::new(holder.clone()) });
         }
         is_new
     }
@@ -225,6 +256,7 @@ impl Leases {
             end_ms: lease.end_ms,
             renewed: lease.renewed,
             is_own: lease.is_own,
+            holder: Holder::clone(&lease.holder),
         };
         self.views.read(id, &self.table, true, |id, lease| take(image(id, lease))).map(|slice| slice.is_last)
     }
@@ -248,8 +280,14 @@ impl Leases {
     }
 }
 
+fn next_id(after: u64) -> Option<LeaseId> {
+    after.checked_add(1).and_then(std::num::NonZeroU64::new).map(LeaseId)
+}
+
 fn lease_digest(id: LeaseId, lease: &Lease) -> u64 {
-    [lease.ttl_ms, lease.end_ms, lease.renewed.0, lease.is_own.into()].into_iter().fold(mix(id.0.get()), |digest, part| mix(digest ^ part))
+    [lease.ttl_ms, lease.end_ms, lease.renewed.0, lease.is_own.into()]
+        .into_iter()
+        .fold(mix_name(mix(id.0.get()), &lease.holder.user), |digest, part| mix(digest ^ part))
 }
 
 #[cfg(test)]

@@ -4,15 +4,16 @@
 //! The claims of caches are here, too. They never wait: a claim of keys that others have claimed has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::rc::Rc;
 
 use crc32c::crc32c;
 use raft::Index;
 use wire::image::ClaimImage;
-use wire::transaction::Condition;
-use wire::{ClaimState, LeaseId, LeaseOp, LockOp, Op};
+use wire::{ClaimState, Holder, LeaseId};
 
-use crate::state::hash::mix;
+use crate::state::caches::Caches;
+use crate::state::hash::{mix, mix_name};
 use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 
 /// Memory of a claim besides the name of its lock, which it stores twice.
@@ -29,16 +30,16 @@ pub(crate) struct Locks {
     /// The claims of each lease.
     by_lease: BTreeSet<(LeaseId, ClaimId)>,
     data_bytes: u64,
-    /// The lengths of the prefixes that caches have claimed, with the number of those claims.
-    prefix_lens: BTreeMap<usize, usize>,
+    pub(crate) caches: Caches,
     digest: u64,
     views: Views<ClaimId, Claim>,
     /// Claims that have got their lock or ended, since they were last taken.
     changed: Vec<ClaimId>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Claim {
+    holder: Rc<Holder>,
     token: Index,
     lease: LeaseId,
     shared: bool,
@@ -78,7 +79,7 @@ impl Locks {
     /// Adds a claim. Returns whether it holds the lock.
     pub(crate) fn claim(&mut self, name: &[u8], token: Index, lease: LeaseId, shared: bool) -> bool {
         let id: ClaimId = (name.into(), token);
-        self.insert(id.clone(), Claim { token, lease, shared, cache: false });
+        self.insert(id.clone(), Claim { token, lease, shared, cache: false, holder: Rc::default() });
         self.state(&id) == ClaimState::Held
     }
 
@@ -87,7 +88,7 @@ impl Locks {
         self.data_bytes += data_bytes(&id);
         self.by_lease.insert((claim.lease, id.clone()));
         if claim.cache {
-            *self.prefix_lens.entry(id.0.len()).or_default() += 1;
+            self.caches.insert(&id.0, id.1, claim.shared, &claim.holder.user);
         } else if !claim.shared {
             self.exclusive.insert(id.clone());
         }
@@ -96,58 +97,35 @@ impl Locks {
 
     /// Adds the claim of a cache. Its lease has the same index.
     pub(crate) fn claim_cache(&mut self, prefix: &[u8], token: Index, shared: bool) {
-        self.insert((prefix.into(), token), Claim { token, lease: LeaseId::granted_at(token), shared, cache: true });
+        self.insert((prefix.into(), token), Claim { token, lease: LeaseId::granted_at(token), shared, cache: true, holder: Rc::default() });
     }
 
-    /// The claims of caches that a write must not ignore: those of the keys that it writes, except the ones that it checks. A cache, in turn, conflicts with
-    /// others if one of them is exclusive; and revoking the lease of a cache conflicts with its claim.
-    pub(crate) fn caches_against(&self, op: &Op<'_>) -> Vec<ClaimId> {
-        if self.prefix_lens.is_empty() {
-            return Vec::new();
-        }
-        let mut found = Vec::new();
-        match op {
-            Op::DeletePrefix { prefix } => self.caches_under(prefix, &mut found),
-            Op::Lock(LockOp::Cache { prefix, shared, .. }) => {
-                self.caches_under(prefix, &mut found);
-                found.retain(|id| !(*shared && self.claims[id].shared));
-            }
-            Op::Lease(LeaseOp::Revoke { lease }) => found.extend(self.cache_of(*lease)),
-            Op::Lock(_) | Op::Lease(_) | Op::User(_) => {}
-            Op::Transaction(transaction) => {
-                transaction.writes().for_each(|write| self.caches_of(write.key(), &mut found));
-                let is_checked = |(name, token): &ClaimId| {
-                    transaction.checks().any(|check| (check.key, check.condition) == (&**name, Condition::Locked(*token)))
-                };
-                found.retain(|id| !is_checked(id));
-            }
-            op => op.key().into_iter().for_each(|key| self.caches_of(key, &mut found)),
-        }
-        found.sort();
-        found.dedup();
-        found
+    /// The claim of the cache with this token.
+    pub(crate) fn cache(&self, token: Index) -> Option<ClaimId> {
+        Some((self.caches.prefix(token)?.into(), token))
     }
 
-    /// Adds the caches of a key.
-    fn caches_of(&self, key: &[u8], found: &mut Vec<ClaimId>) {
-        for len in self.prefix_lens.keys().take_while(|len| **len <= key.len()) {
-            let name: Box<[u8]> = key[..*len].into();
-            let claims = self.claims.range((name.clone(), Index(0))..=(name, Index(u64::MAX)));
-            found.extend(claims.filter(|(_, claim)| claim.cache).map(|(id, _)| id.clone()));
+    /// Names the holder of a claim that the present entry may have made.
+    pub(crate) fn set_holder(&mut self, id: ClaimId, holder: &Rc<Holder>) {
+        if let Some(claim) = self.take(&id) {
+            self.insert(id, Claim { holder: Rc::clone(holder), ..claim });
         }
     }
 
-    /// Adds the caches of any key with this prefix.
-    fn caches_under(&self, prefix: &[u8], found: &mut Vec<ClaimId>) {
-        self.caches_of(prefix, found);
-        let claims = self.claims.range((prefix.into(), Index(0))..).take_while(|((name, _), _)| name.starts_with(prefix));
-        found.extend(claims.filter(|(_, claim)| claim.cache).map(|(id, _)| id.clone()));
+    pub(crate) fn holder(&self, id: &ClaimId) -> Option<&Holder> {
+        Some(&self.claims.get(id)?.holder)
     }
 
-    /// The claim of the cache that has this lease. Locks may have it, too.
-    pub(crate) fn cache_of(&self, lease: LeaseId) -> Option<ClaimId> {
-        let claims = self.by_lease.range((lease, ClaimId::default())..).take_while(|(of, _)| *of == lease);
-        claims.map(|(_, id)| id).find(|id| self.is_cache(id)).cloned()
+    /// The reverse of `insert`.
+    fn take(&mut self, id: &ClaimId) -> Option<Claim> {
+        let claim = self.claims.remove(id)?;
+        self.views.before_write(id, &claim);
+        self.digest = self.digest.wrapping_sub(claim_digest(&id.0, &claim));
+        self.data_bytes -= data_bytes(id);
+        self.by_lease.remove(&(claim.lease, id.clone()));
+        self.exclusive.remove(id);
+        self.caches.remove(id.1, &claim.holder.user);
+        Some(claim)
     }
 
     pub(crate) fn is_cache(&self, id: &ClaimId) -> bool {
@@ -156,20 +134,11 @@ impl Locks {
 
     /// Ends a claim, and returns its lease. `None`: there is no such claim.
     pub(crate) fn remove(&mut self, id: &ClaimId) -> Option<LeaseId> {
-        let claim = self.claims.remove(id)?;
-        self.views.before_write(id, &claim);
-        self.digest = self.digest.wrapping_sub(claim_digest(&id.0, &claim));
-        self.data_bytes -= data_bytes(id);
-        self.by_lease.remove(&(claim.lease, id.clone()));
+        let claim = self.take(id)?;
         self.changed.push(id.clone());
         if claim.cache {
-            self.prefix_lens.retain(|len, count| {
-                *count -= usize::from(*len == id.0.len());
-                *count > 0
-            });
             return Some(claim.lease);
         }
-        self.exclusive.remove(id);
         // Nothing has changed for the shared claims after a shared one.
         let waited = |other: &Claim| !(claim.shared && other.shared);
         let behind = self.claims.range((Excluded(id.clone()), Included((id.0.clone(), Index(u64::MAX))))).filter(|(_, other)| !other.cache);
@@ -208,9 +177,9 @@ impl Locks {
         std::mem::take(&mut self.changed)
     }
 
-    /// The claims from this lock on, by name, those of a lock in order.
-    pub(crate) fn list(&self, from: &[u8]) -> impl Iterator<Item = Listed<'_>> {
-        self.claims.range((Box::from(from), Index(0))..).map(|(id, claim)| {
+    /// The claims after this one, by name, those of a lock in order.
+    pub(crate) fn list(&self, after: ClaimId) -> impl Iterator<Item = Listed<'_>> {
+        self.claims.range((Excluded(after), Unbounded)).map(|(id, claim)| {
             let held = self.state(id) == ClaimState::Held;
             Listed { name: &id.0, token: id.1, lease: claim.lease, shared: claim.shared, held, cache: claim.cache }
         })
@@ -223,7 +192,16 @@ impl Locks {
         let id: ClaimId = (image.name.into(), image.token);
         let is_next = self.claims.last_key_value().is_none_or(|(last, _)| *last < id);
         if is_next {
-            self.insert(id, Claim { token: image.token, lease: image.lease, shared: image.shared, cache: image.cache });
+            self.insert(
+                id,
+                Claim {
+                    token: image.token,
+                    lease: image.lease,
+                    shared: image.shared,
+                    cache: image.cache,
+                    holder: Rc::new(image.holder.clone()),
+                },
+            );
         }
         is_next
     }
@@ -236,7 +214,14 @@ impl Locks {
     /// Continues to read a view until `take` has enough. Returns whether the end was reached; `None`: the view was dropped.
     pub(crate) fn read_view(&mut self, id: ViewId, mut take: impl FnMut(ClaimImage<'_>) -> bool) -> Option<bool> {
         let slice = self.views.read(id, &self.claims, true, |(name, token), claim| {
-            take(ClaimImage { token: *token, lease: claim.lease, shared: claim.shared, cache: claim.cache, name })
+            take(ClaimImage {
+                token: *token,
+                lease: claim.lease,
+                shared: claim.shared,
+                cache: claim.cache,
+                name,
+                holder: Holder::clone(&claim.holder),
+            })
         });
         slice.map(|slice| slice.is_last)
     }
@@ -247,7 +232,7 @@ impl Locks {
 
     /// The claims of locks, held or waiting, and those of caches.
     pub(crate) fn counts(&self) -> [u64; 2] {
-        let caches = self.prefix_lens.values().sum::<usize>();
+        let caches = self.caches.count();
         [self.claims.len() - caches, caches].map(|count| count as u64)
     }
 
@@ -272,7 +257,7 @@ fn data_bytes((name, _): &ClaimId) -> u64 {
 
 fn claim_digest(name: &[u8], claim: &Claim) -> u64 {
     let parts = [name.len() as u64, claim.token.0, claim.lease.0.get(), claim.shared.into(), claim.cache.into()];
-    parts.into_iter().fold(mix(crc32c(name).into()), |digest, part| mix(digest ^ part))
+    parts.into_iter().fold(mix_name(mix(crc32c(name).into()), &claim.holder.user), |digest, part| mix(digest ^ part))
 }
 
 #[cfg(test)]
@@ -295,7 +280,7 @@ mod tests {
     }
 
     fn held(locks: &Locks) -> Vec<u64> {
-        locks.list(b"").filter(|claim| claim.held).map(|claim| claim.token.0).collect()
+        locks.list(ClaimId::default()).filter(|claim| claim.held).map(|claim| claim.token.0).collect()
     }
 
     /// Ends a claim, and returns those that have got the lock because of that.
@@ -340,7 +325,7 @@ mod tests {
         let mut locks = locks(&[(1, false)]);
         assert!(locks.claim(b"loc", Index(2), LeaseId::granted_at(LEASE), false));
         assert!(locks.claim(b"lock2", Index(3), LeaseId::granted_at(LEASE), false));
-        assert_eq!(locks.list(b"lock").map(|claim| claim.token.0).collect::<Vec<_>>(), [1, 3]);
+        assert_eq!(locks.list((b"lock"[..].into(), Index(0))).map(|claim| claim.token.0).collect::<Vec<_>>(), [1, 3]);
         assert_eq!(remove(&mut locks, 1), [0; 0]);
     }
 }

@@ -9,11 +9,14 @@ use data::InitialMember;
 use raft::{EntryHeader, EntryKind, Membership, NodeId, Term};
 use wire::command::{Announce, Member, MemberRole};
 use wire::hello::MemberAddress;
+use wire::limits::MEMBERS_MAX;
 
 #[derive(Clone, Default)]
 pub(crate) struct Members {
     records: BTreeMap<NodeId, Record>,
     formed: bool,
+    /// The names of the last `MEMBERS_MAX` members that were removed and not added again.
+    removed: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -32,21 +35,28 @@ impl Members {
             let announced = old.remove(&id).and_then(|record| record.announced);
             self.records.insert(id, Record { name, peer_addr, role, announced });
         }
+        self.removed.extend(old.into_values().map(|record| record.name));
+        self.removed.retain(|name| self.records.values().all(|record| record.name != *name));
+        self.removed.drain(..self.removed.len().saturating_sub(MEMBERS_MAX));
         self.form_if_complete();
     }
 
     /// From a snapshot.
-    pub(crate) fn restored(formed: bool, members: &[(Member, Option<Announce>)]) -> Members {
+    pub(crate) fn restored(formed: bool, members: &[(Member, Option<Announce>)], removed: Vec<String>) -> Members {
         let record = |(member, announced): &(Member, Option<Announce>)| {
             let Member { id, name, peer_addr, role } = member.clone();
             (id, Record { name, peer_addr, role, announced: announced.clone() })
         };
-        Members { records: members.iter().map(record).collect(), formed }
+        Members { records: members.iter().map(record).collect(), formed, removed }
     }
 
     /// For a snapshot: every member with its announcement.
     pub(crate) fn image(&self) -> Vec<(Member, Option<Announce>)> {
         self.records.iter().map(|(id, record)| (record.member(*id), record.announced.clone())).collect()
+    }
+
+    pub(crate) fn removed(&self) -> &[String] {
+        &self.removed
     }
 
     /// For a membership entry.

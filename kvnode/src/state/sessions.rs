@@ -4,19 +4,23 @@
 //! A session opens with its first write. Its kept replies answer repeated calls. An evicted session can never return: the *horizon* is the highest
 //! index at which an evicted session was active, and an unknown session born at or below it is refused. An unknown session born above the horizon has
 //! never written: its write would have been active after its birth, so its eviction would have raised the horizon above its birth.
+//!
+//! A session belongs to the user that has opened it. A full table evicts a session of the user with the most, and raises only that user's horizon. So a user
+//! who opens many sessions ends none of another who has few.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use byteorder::{ByteOrder, LE};
 use raft::{CoverageMarks, Index};
 use smallvec::SmallVec;
 use wire::client::Written;
 use wire::command::{CallId, SessionId};
-use wire::image::SessionImage;
+use wire::image::{HorizonImage, SessionImage};
 use wire::limits::SESSION_WINDOW;
 
 use crate::limits::Bounds;
-use crate::state::hash::mix;
+use crate::state::hash::{mix, mix_name};
 use crate::state::session_map::SessionMap;
 use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 
@@ -24,10 +28,14 @@ use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 pub(crate) struct Sessions {
     table: SessionMap<Session>,
     /// Every session, with index and cluster time of some call of it. A call changes nothing here: only an eviction needs the exact order, and
-    /// `evict_longest_idle` restores it. Cluster time never falls, so all nodes evict the same sessions. At most one session is active at each index.
+    /// `evict` restores it. Cluster time never falls, so all nodes evict the same sessions. At most one session is active at each index.
     by_activity: BTreeMap<Index, (u64, SessionId)>,
     /// An unknown session born at or below this index is refused.
     horizon: Index,
+    /// The same for single users, where it is higher.
+    horizons: BTreeMap<Rc<str>, Index>,
+    /// The places of each user's sessions in `by_activity`. The empty name has those that were opened without a user.
+    by_user: BTreeMap<Rc<str>, BTreeSet<Index>>,
     digest: u64,
     /// Kept replies of all sessions.
     reply_count: usize,
@@ -38,6 +46,7 @@ pub(crate) struct Sessions {
 
 #[derive(Clone)]
 struct Session {
+    user: Rc<str>,
     last_active_index: Index,
     last_active_ms: u64,
     first_unanswered: u64,
@@ -48,6 +57,10 @@ struct Session {
 }
 
 impl Session {
+    fn is_foreign(&self, user: &str) -> bool {
+        !self.user.is_empty() && *self.user != *user
+    }
+
     fn check(&self, call: &CallId) -> Admission {
         let candidates = if call.seq <= self.seq_max { &self.replies[..] } else { &[] };
         match candidates.iter().find(|(seq, _)| *seq == call.seq) {
@@ -99,24 +112,36 @@ pub(crate) enum Admission {
     Expired,
     /// Its number is outside the session's window: answered long ago, or too far ahead. Never run it.
     OutOfWindow,
+    /// Its session belongs to another user. Never run it.
+    Foreign,
 }
 
 impl Sessions {
     /// Decides about a call that is applied at `index`, and opens its session if it is new. If the call may run, calls `run` and keeps its reply.
     ///
     /// `run` returns `None` if it has done only a part. Then call this again with the same arguments.
-    pub(crate) fn admit(&mut self, call: &CallId, index: Index, time_ms: u64, run: impl FnOnce() -> Option<Written>) -> Admission {
+    pub(crate) fn admit(
+        &mut self,
+        user: &str,
+        call: &CallId,
+        index: Index,
+        time_ms: u64,
+        run: impl FnOnce() -> Option<Written>,
+    ) -> Admission {
         self.evict_idle(time_ms);
         let Some(session) = self.table.get_mut(&call.session) else {
-            let admission = self.check(call);
+            let admission = self.check(user, call);
             match admission {
-                Admission::Run => self.reply_count += self.open(call, index, time_ms).keep(call, run()),
+                Admission::Run => self.reply_count += self.open(user, call, index, time_ms).keep(call, run()),
                 // A first call may come from a client that knew only an old index. A later one belongs to a session that existed and was evicted.
                 _ if call.seq > 1 => self.coverage.mark("a session was evicted while its calls were in flight"),
                 _ => self.coverage.mark("a call below the eviction horizon is refused"),
             }
             return admission;
         };
+        if session.is_foreign(user) {
+            return Admission::Foreign;
+        }
         self.views.before_write(&call.session, session);
         self.digest = self.digest.wrapping_sub(session_digest(call.session, session));
         session.last_active_index = index;
@@ -135,7 +160,7 @@ impl Sessions {
         match admission {
             Admission::Run => self.reply_count += session.keep(call, run()),
             Admission::Repeated(_) => self.coverage.mark("a call that is in the log twice runs once"),
-            Admission::Expired | Admission::OutOfWindow => {}
+            Admission::Expired | Admission::OutOfWindow | Admission::Foreign => {}
         }
         admission
     }
@@ -146,10 +171,11 @@ impl Sessions {
     }
 
     /// Returns what `admit` would return now, without changes. With it a leader answers a repeated call without logging it again.
-    pub(crate) fn check(&self, call: &CallId) -> Admission {
+    pub(crate) fn check(&self, user: &str, call: &CallId) -> Admission {
         match self.table.get(&call.session) {
+            Some(session) if session.is_foreign(user) => Admission::Foreign,
             Some(session) => session.check(call),
-            None if call.birth_index <= self.horizon => Admission::Expired,
+            None if call.birth_index <= *self.horizons.get(user).unwrap_or(&self.horizon) => Admission::Expired,
             None => in_window(call, call.first_unanswered),
         }
     }
@@ -165,14 +191,21 @@ impl Sessions {
     }
 
     /// Adds a session from a snapshot. Returns false if it exists already, or another one was active at the same index.
-    pub(crate) fn restore(&mut self, image: SessionImage) -> bool {
+    pub(crate) fn restore(&mut self, user: &str, image: SessionImage) -> bool {
         let SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies } = image;
         let is_new = self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);
         if is_new {
             let seq_max = replies.iter().map(|(seq, _)| *seq).max().unwrap_or(0);
             self.insert(
                 id,
-                Session { last_active_index, last_active_ms, first_unanswered, replies: SmallVec::from_slice(&replies), seq_max },
+                Session {
+                    user: self.shared_name(user),
+                    last_active_index,
+                    last_active_ms,
+                    first_unanswered,
+                    replies: SmallVec::from_slice(&replies),
+                    seq_max,
+                },
             );
         }
         is_new
@@ -184,7 +217,7 @@ impl Sessions {
     }
 
     /// Continues to read a view until `take` has enough. Returns whether the end was reached; `None`: the view was dropped.
-    pub(crate) fn read_view(&mut self, id: ViewId, mut take: impl FnMut(SessionImage) -> bool) -> Option<bool> {
+    pub(crate) fn read_view(&mut self, id: ViewId, mut take: impl FnMut(&str, SessionImage) -> bool) -> Option<bool> {
         let image = |id: &SessionId, session: &Session| SessionImage {
             id: *id,
             last_active_index: session.last_active_index,
@@ -192,7 +225,7 @@ impl Sessions {
             first_unanswered: session.first_unanswered,
             replies: session.replies.to_vec(),
         };
-        self.views.read(id, &self.table, true, |id, session| take(image(id, session))).map(|slice| slice.is_last)
+        self.views.read(id, &self.table, true, |id, session| take(&session.user, image(id, session))).map(|slice| slice.is_last)
     }
 
     pub(crate) fn close_view(&mut self, id: ViewId) {
@@ -204,26 +237,41 @@ impl Sessions {
         self.horizon
     }
 
+    /// The users with a higher horizon.
+    pub(crate) fn horizons(&self) -> impl Iterator<Item = HorizonImage> {
+        self.horizons.iter().map(|(user, horizon)| HorizonImage { user: user.to_string(), horizon: *horizon })
+    }
+
+    pub(crate) fn restore_horizon(&mut self, image: HorizonImage) {
+        self.horizons.insert(image.user.into(), image.horizon);
+    }
+
     pub(crate) fn count(&self) -> u64 {
         self.table.len() as u64
     }
 
     /// An upper bound for their length in a snapshot.
     pub(crate) fn image_len_max(&self) -> u64 {
-        (self.table.len() * size_of::<SessionImage>() + self.reply_count * size_of::<(u64, Written)>()) as u64
+        let names_len: usize = self.by_user.iter().map(|(user, sessions)| user.len() * sessions.len()).sum();
+        (names_len + self.table.len() * size_of::<SessionImage>() + self.reply_count * size_of::<(u64, Written)>()) as u64
     }
 
     /// Covers everything that decides whether a call runs: the sessions with their last activity, and the horizon.
     pub(crate) fn digest(&self) -> u64 {
-        self.digest.wrapping_add(self.horizon.0)
+        self.horizons.iter().fold(self.digest.wrapping_add(self.horizon.0), |digest, (user, horizon)| mix_name(digest ^ horizon.0, user))
     }
 
-    fn open(&mut self, call: &CallId, index: Index, time_ms: u64) -> &mut Session {
+    fn shared_name(&self, user: &str) -> Rc<str> {
+        self.by_user.get_key_value(user).map_or_else(|| user.into(), |(name, _)| Rc::clone(name))
+    }
+
+    fn open(&mut self, user: &str, call: &CallId, index: Index, time_ms: u64) -> &mut Session {
         if self.table.len() >= self.bounds.sessions_max {
             self.coverage.mark("a session is evicted for a new one");
-            while !self.evict_longest_idle() {}
+            self.evict_of_largest_user();
         }
         let session = Session {
+            user: self.shared_name(user),
             last_active_index: index,
             last_active_ms: time_ms,
             first_unanswered: call.first_unanswered,
@@ -236,32 +284,63 @@ impl Sessions {
     fn insert(&mut self, id: SessionId, session: Session) -> &mut Session {
         self.digest = self.digest.wrapping_add(session_digest(id, &session));
         self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
+        self.by_user.entry(Rc::clone(&session.user)).or_default().insert(session.last_active_index);
         self.reply_count += session.replies.len();
         self.table.insert(id, session)
     }
 
     fn evict_idle(&mut self, time_ms: u64) {
-        while let Some((_, (active_ms, _))) = self.by_activity.first_key_value() {
+        while let Some((&place, (active_ms, _))) = self.by_activity.first_key_value() {
             if time_ms.saturating_sub(*active_ms) <= self.bounds.session_idle_ms_max {
                 return;
             }
-            self.evict_longest_idle();
+            if self.evict(place) {
+                self.raise_horizon(place);
+            }
         }
     }
 
-    /// Evicts the first session of `by_activity`. If that has been active since, moves it to its place instead, and returns false.
-    fn evict_longest_idle(&mut self) -> bool {
-        let (last_active_index, (_, id)) = self.by_activity.pop_first().expect("there are sessions");
-        let session = self.table.get(&id).expect("both maps hold the same sessions");
-        if last_active_index < session.last_active_index {
+    /// Evicts the session that has been idle for longest, of the user with the most.
+    fn evict_of_largest_user(&mut self) {
+        let user = Rc::clone(self.by_user.iter().max_by_key(|(_, sessions)| sessions.len()).expect("there are sessions").0);
+        loop {
+            let place = *self.by_user[&user].first().expect("it has sessions");
+            if !self.evict(place) {
+                continue;
+            }
+            if user.is_empty() {
+                self.raise_horizon(place); // any user may have used it
+            } else if self.horizon < place {
+                self.horizons.insert(user, place);
+            }
+            return;
+        }
+    }
+
+    fn raise_horizon(&mut self, index: Index) {
+        self.horizon = self.horizon.max(index);
+        self.horizons.retain(|_, horizon| index < *horizon);
+    }
+
+    /// Evicts the session at this place of `by_activity`. If it has been active since, moves it to its true place instead, and returns false.
+    fn evict(&mut self, place: Index) -> bool {
+        const SAME: &str = "all maps hold the same sessions";
+        let (_, id) = self.by_activity.remove(&place).expect(SAME);
+        let session = self.table.get(&id).expect(SAME);
+        let of_user = self.by_user.get_mut(&session.user).expect(SAME);
+        of_user.remove(&place);
+        if place < session.last_active_index {
             self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
+            of_user.insert(session.last_active_index);
             return false;
         }
-        let session = self.table.remove(&id).expect("both maps hold the same sessions");
+        if of_user.is_empty() {
+            self.by_user.remove(&session.user);
+        }
+        let session = self.table.remove(&id).expect(SAME);
         self.views.before_write(&id, &session);
         self.reply_count -= session.replies.len();
         self.digest = self.digest.wrapping_sub(session_digest(id, &session));
-        self.horizon = self.horizon.max(last_active_index);
         true
     }
 }
@@ -269,7 +348,9 @@ impl Sessions {
 fn session_digest(id: SessionId, session: &Session) -> u64 {
     let bytes = id.0.to_le_bytes();
     let (low, high) = (LE::read_u64(&bytes), LE::read_u64(&bytes[size_of::<u64>()..]));
-    [high, session.last_active_index.0, session.first_unanswered].into_iter().fold(mix(low), |digest, part| mix(digest ^ part))
+    [high, session.last_active_index.0, session.first_unanswered]
+        .into_iter()
+        .fold(mix_name(mix(low), &session.user), |digest, part| mix(digest ^ part))
 }
 
 #[cfg(test)]
@@ -288,7 +369,7 @@ mod tests {
     }
 
     fn run(sessions: &mut Sessions, call: &CallId, index: u64, time_ms: u64) {
-        assert_eq!(sessions.admit(call, Index(index), time_ms, || Some(written(index))), Admission::Run);
+        assert_eq!(sessions.admit("", call, Index(index), time_ms, || Some(written(index))), Admission::Run);
     }
 
     fn never() -> Option<Written> {
@@ -300,8 +381,8 @@ mod tests {
         let mut sessions = Sessions::default();
         run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &call(7, 1, 2, 1), 11, 0);
-        assert_eq!(sessions.admit(&call(7, 1, 1, 1), Index(12), 0, never), Admission::Repeated(written(10)));
-        assert_eq!(sessions.admit(&call(7, 1, 2, 1), Index(13), 0, never), Admission::Repeated(written(11)));
+        assert_eq!(sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never), Admission::Repeated(written(10)));
+        assert_eq!(sessions.admit("", &call(7, 1, 2, 1), Index(13), 0, never), Admission::Repeated(written(11)));
         assert_eq!(sessions.count(), 1);
     }
 
@@ -309,10 +390,10 @@ mod tests {
     fn a_call_that_runs_in_parts_leaves_the_same_table_as_one_that_runs_at_once() {
         let (mut in_parts, mut at_once) = (Sessions::default(), Sessions::default());
         for (call, index) in [(call(7, 1, 1, 1), 10), (call(7, 1, 2, 2), 11)] {
-            assert_eq!(in_parts.admit(&call, Index(index), 5, || None), Admission::Run);
+            assert_eq!(in_parts.admit("", &call, Index(index), 5, || None), Admission::Run);
             run(&mut in_parts, &call, index, 5);
             run(&mut at_once, &call, index, 5);
-            assert_eq!((in_parts.digest(), in_parts.check(&call)), (at_once.digest(), Admission::Repeated(written(index))));
+            assert_eq!((in_parts.digest(), in_parts.check("", &call)), (at_once.digest(), Admission::Repeated(written(index))));
         }
     }
 
@@ -322,7 +403,7 @@ mod tests {
         for seq in [64, 2, 63, 1] {
             run(&mut sessions, &call(7, 1, seq, 1), 100 + seq, 0);
         }
-        assert_eq!(sessions.admit(&call(7, 1, 65, 1), Index(200), 0, never), Admission::OutOfWindow);
+        assert_eq!(sessions.admit("", &call(7, 1, 65, 1), Index(200), 0, never), Admission::OutOfWindow);
         run(&mut sessions, &call(7, 1, 65, 2), 201, 0);
     }
 
@@ -332,8 +413,8 @@ mod tests {
         run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &call(7, 1, 2, 2), 11, 0);
         // A duplicate delayed by the network. The client has its reply, so the reply is no longer kept. The call must not run.
-        assert_eq!(sessions.admit(&call(7, 1, 1, 1), Index(12), 0, never), Admission::OutOfWindow);
-        assert_eq!(sessions.check(&call(7, 1, 0, 0)), Admission::OutOfWindow, "numbers begin at 1");
+        assert_eq!(sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never), Admission::OutOfWindow);
+        assert_eq!(sessions.check("", &call(7, 1, 0, 0)), Admission::OutOfWindow, "numbers begin at 1");
     }
 
     #[test]
@@ -343,9 +424,9 @@ mod tests {
         run(&mut sessions, &old, 10, 0);
         run(&mut sessions, &call(8, 12, 1, 1), 20, SESSION_IDLE_MS_MAX + 1);
         assert_eq!((sessions.count(), sessions.horizon), (1, Index(10)));
-        assert_eq!(sessions.admit(&old, Index(21), SESSION_IDLE_MS_MAX + 1, never), Admission::Expired);
+        assert_eq!(sessions.admit("", &old, Index(21), SESSION_IDLE_MS_MAX + 1, never), Admission::Expired);
         assert_eq!(
-            sessions.admit(&call(9, 10, 1, 1), Index(22), SESSION_IDLE_MS_MAX + 1, never),
+            sessions.admit("", &call(9, 10, 1, 1), Index(22), SESSION_IDLE_MS_MAX + 1, never),
             Admission::Expired,
             "born at the horizon"
         );
@@ -370,8 +451,8 @@ mod tests {
         run(&mut sessions, &call(0, 1, 2, 2), 1_000_000, 0); // session 0 is no longer the longest idle
         run(&mut sessions, &call(u128::MAX, 900_000, 1, 1), 1_000_001, 0);
         assert_eq!((sessions.count(), sessions.horizon), (SESSIONS_MAX as u64, Index(11)));
-        assert_eq!(sessions.check(&call(1, 1, 1, 1)), Admission::Expired);
-        assert_eq!(sessions.check(&call(0, 1, 2, 2)), Admission::Repeated(written(1_000_000)));
+        assert_eq!(sessions.check("", &call(1, 1, 1, 1)), Admission::Expired);
+        assert_eq!(sessions.check("", &call(0, 1, 2, 2)), Admission::Repeated(written(1_000_000)));
     }
 
     /// The client learns that the write will never run, but not whether it has run.
@@ -384,7 +465,7 @@ mod tests {
         for newer in 3..=5 {
             run(&mut sessions, &call(newer, 12, 1, 1), 10 + u64::try_from(newer).unwrap(), 0);
         }
-        assert_eq!([ran, lost].map(|call| sessions.admit(&call, Index(20), 0, never)), [Admission::Expired; 2]);
+        assert_eq!([ran, lost].map(|call| sessions.admit("", &call, Index(20), 0, never)), [Admission::Expired; 2]);
     }
 
     #[test]
@@ -412,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_of_sessions_that_wrote_once_takes_at_most_16_mib() {
+    fn a_full_table_of_sessions_that_wrote_once_takes_at_most_17_mib() {
         let mut sessions = Sessions::default();
         let mut random = 1_u128;
         let bytes = counting::kept_by(|| {
@@ -423,7 +504,7 @@ mod tests {
             }
         });
         assert_eq!(sessions.count(), SESSIONS_MAX as u64);
-        assert!(bytes <= 16 << 20, "{bytes} bytes, {} each", bytes / SESSIONS_MAX);
+        assert!(bytes <= 17 << 20, "{bytes} bytes, {} each", bytes / SESSIONS_MAX);
         assert!(bytes > SESSIONS_MAX * size_of::<Session>(), "{bytes} bytes: they were not counted");
     }
 }

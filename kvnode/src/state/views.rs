@@ -4,7 +4,7 @@
 //! read already. So a view costs no memory until keys ahead of it change, and then as much as their old values. Views share these.
 //!
 //! A view never keeps more than the map held when it was opened. The view of a snapshot is never dropped. All others together may keep as much as the
-//! largest of them can need, and a fixed amount more. So a single reader always finishes. Above that limit the view that keeps most is dropped, and its
+//! largest of them can need, and a fixed amount more. So a single reader always finishes. Above that limit the largest view of the user who keeps most is dropped, and its
 //! reader gets an error.
 //!
 //! Each value has the position of its last write. A value written after the view was opened, with no old value saved, is a new key, which the view
@@ -84,6 +84,7 @@ struct OldValue<K, V> {
 }
 
 struct View<K, V> {
+    owner: u64,
     position: Index,
     /// The memory of the map when the view was opened. `None` for a snapshot.
     map_bytes: Option<usize>,
@@ -119,12 +120,20 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
 
     /// Opens a view of the keys from `from` (included) to `to` (excluded) as they are now, with everything up to `position` applied.
     pub(crate) fn open(&mut self, position: Index, from: K, to: Option<K>, map_bytes: usize) -> ViewId {
-        self.insert(View { position, map_bytes: Some(map_bytes), from: Bound::Included(from), to, saved: BTreeSet::new(), saved_bytes: 0 })
+        self.insert(View {
+            owner: 0,
+            position,
+            map_bytes: Some(map_bytes),
+            from: Bound::Included(from),
+            to,
+            saved: BTreeSet::new(),
+            saved_bytes: 0,
+        })
     }
 
     /// Opens a view of all keys, for a snapshot.
     pub(crate) fn open_whole(&mut self, position: Index) -> ViewId {
-        self.insert(View { position, map_bytes: None, from: Bound::Unbounded, to: None, saved: BTreeSet::new(), saved_bytes: 0 })
+        self.insert(View { owner: 0, position, map_bytes: None, from: Bound::Unbounded, to: None, saved: BTreeSet::new(), saved_bytes: 0 })
     }
 
     fn insert(&mut self, view: View<K, V>) -> ViewId {
@@ -132,6 +141,11 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         let id = ViewId(self.last_id);
         self.open.insert(id, view);
         id
+    }
+
+    /// Views with the same owner count together when one must be dropped.
+    pub(crate) fn set_owner(&mut self, id: ViewId, owner: u64) {
+        self.open.entry(id).and_modify(|view| view.owner = owner);
     }
 
     /// Sets another limit of memory, for tests.
@@ -205,7 +219,10 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         while self.saved_bytes > self.saved_bytes_max + of_snapshots + of_one_scan {
             if self.retired.is_empty() {
                 let scans = self.open.iter().filter(|(_, view)| view.map_bytes.is_some());
-                let (greediest, _) = scans.max_by_key(|(_, view)| view.saved_bytes).expect("only scans can exceed the limit");
+                let kept_by =
+                    |owner| scans.clone().filter(|(_, view)| view.owner == owner).map(|(_, view)| view.saved_bytes).sum::<usize>();
+                let (greediest, _) =
+                    scans.clone().max_by_key(|(_, view)| (kept_by(view.owner), view.saved_bytes)).expect("only scans can exceed the limit");
                 self.retire(*greediest);
             }
             self.free_some(1);

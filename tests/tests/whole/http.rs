@@ -171,10 +171,8 @@ fn any_node_leads_to_the_leader_and_an_unknown_write_is_called_that() {
     let put = |cluster: &Cluster, number, more: &[&str]| {
         curl(cluster, number, "/kv/a%20b", &[&["-X", "PUT", "--data-binary", "v"], more].concat())
     };
-    let (leader, follower) = cluster.leader_and_follower();
-    let location = put(&cluster, follower, &["--write-out", "%{redirect_url}\n%{http_code}"]);
-    assert_eq!(location, ("307".to_owned(), format!("another node leads\nhttp://{}/kv/a%20b", cluster.http_addr(leader))));
-    assert_eq!(put(&cluster, follower, &["--location"]).0, "204");
+    let follower = cluster.follower();
+    assert_eq!(put(&cluster, follower, &[]).0, "204");
     assert_eq!(get(&cluster, follower, "/kv/a%20b"), ("200".to_owned(), "v".to_owned()));
 
     // The leader logs a write, and nobody acknowledges it. If it has noticed that before, it has refused the write.
@@ -241,4 +239,30 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
     let terms = page.split("leads, term ").skip(1).filter_map(|text| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u64>().ok());
     assert!(terms.max() > Some(term), "no new leader in {page}");
     assert!(!page.contains("Error in this page: ") || page.matches("Error in this page: ").count() == 1, "{page}"); // once in the script
+}
+
+#[test]
+fn increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_ends_without_one() {
+    if host::lacks("curl", "increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_ends_without_one") {
+        return;
+    }
+    let mut cluster = start(3);
+    let (leader, follower) = cluster.leader_and_follower();
+    let address = cluster.http_addr(follower);
+    let spawn = |args: &[&str], path: &str| {
+        let mut command = programs::command("curl");
+        command.args(["-sN", "--max-time", "100"]).args(args).arg(format!("http://{address}{path}")).stdout(Stdio::piped());
+        process::spawn(command).expect("curl runs")
+    };
+    let (watcher, mut writer) = (spawn(&[], "/watch?prefix=w"), spawn(&["-X", "POST"], "/kv/n?incr=[1-1000]"));
+    let mut lines = BufReader::new(writer.stdout.take().expect("a pipe")).lines();
+    for amount in 1..=1000 {
+        assert_eq!(lines.next().expect("a response").expect("text"), (amount * (amount + 1) / 2).to_string());
+        if amount == 20 {
+            cluster.kill(leader);
+        }
+    }
+    assert!(writer.wait().expect("it ends").success());
+    cluster.kill(3 - leader - follower);
+    assert!(String::from_utf8_lossy(&watcher.wait_with_output().expect("it ends").stdout).contains("no leader"));
 }

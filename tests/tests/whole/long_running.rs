@@ -116,7 +116,7 @@ fn a_lock_a_lease_a_cache_and_a_watch_outlive_all_members_and_credentials() -> R
 
     let moved = std::time::Instant::now();
     wait_until("the new members have renewed both locks and both leases", WAIT_MAX, || {
-        let renewed = |lease: &&clerk::LeaseStatus| TTL < Duration::from_millis(lease.remaining_ms) + moved.elapsed() / 2;
+        let renewed = |lease: &&clerk::Listed<clerk::LeaseStatus>| TTL < Duration::from_millis(lease.remaining_ms) + moved.elapsed() / 2;
         clerk.leases().expect("it serves").iter().filter(|lease| u128::from(lease.ttl_ms) == TTL.as_millis()).filter(renewed).count() == 4
     });
     wait_until("the cache reads from memory", WAIT_MAX, || {

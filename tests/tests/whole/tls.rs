@@ -83,7 +83,7 @@ impl Secure {
         }
     }
 
-    fn kvcli(&self, args: &[&str]) -> Ran {
+    pub(crate) fn kvcli(&self, args: &[&str]) -> Ran {
         let mut command = kvcli_command(["--endpoints", &self.cluster.endpoints()]);
         let files = [("KVCLI_TLS_CA", "ca.crt"), ("KVCLI_TLS_CERT", "client-alice.crt"), ("KVCLI_TLS_KEY", "client-alice.key")];
         command.envs(files.map(|(variable, file)| (variable, self.certs.join(file)))).args(args);
@@ -231,8 +231,8 @@ fn an_address_from_which_many_greetings_fail_is_blocked_for_a_moment_only() {
 }
 
 #[test]
-fn http_wants_a_certificate_and_leads_to_the_leader_with_tls() {
-    if host::lacks("curl", "http_wants_a_certificate_and_leads_to_the_leader_with_tls") {
+fn http_wants_a_certificate_and_writes_at_any_node_with_tls() {
+    if host::lacks("curl", "http_wants_a_certificate_and_writes_at_any_node_with_tls") {
         return;
     }
     let mut secure = Secure::prepare(3);
@@ -245,7 +245,7 @@ fn http_wants_a_certificate_and_leads_to_the_leader_with_tls() {
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
     let curl = |number: usize, path: &str, args: &[&str]| {
         let mut command = programs::command("curl");
-        command.args(["--silent", "--show-error", "--location", "--max-time", "60", "--cacert"]).arg(secure.certs.join("ca.crt"));
+        command.args(["--silent", "--show-error", "--max-time", "60", "--cacert"]).arg(secure.certs.join("ca.crt"));
         command.args(args).arg(format!("https://{}/{path}", secure.cluster.http_addr(number)));
         Ran::run(command, b"")
     };

@@ -209,7 +209,7 @@ fn the_audit_log_says_who_has_changed_what() {
 }
 
 #[test]
-fn wrong_tokens_are_refused_logged_once_and_not_looked_at_if_there_are_many() {
+fn wrong_tokens_are_refused_logged_once_and_lock_out_no_neighbour() {
     let cluster = Cluster::start(1);
     let file = cluster.path().join("token");
     std::fs::write(&file, "of-nobody").expect("a file");
@@ -227,19 +227,11 @@ fn wrong_tokens_are_refused_logged_once_and_not_looked_at_if_there_are_many() {
             (kind, _) => panic!("{token} is let in: {kind:?}"),
         }
     };
-    let mut count = 1;
-    loop {
-        let Refused { reason, message } = greet(&format!("guess {count}"));
-        assert_eq!(reason, RefusedReason::NoUser);
-        if message.contains("too many wrong tokens") {
-            break;
-        }
-        count += 1;
-        assert!(count < 1_000 && message.contains("no user has this token"), "{message}");
+    for count in 0..300 {
+        assert_eq!(greet(&format!("guess {count}")).reason, RefusedReason::NoUser);
     }
-    let right = std::fs::read_to_string(ann).expect("the token");
-    assert!(greet(right.trim()).message.contains("too many wrong tokens"), "not even a right one is looked at");
-    wait_until("the log says it", WAIT_MAX, || cluster.log(0).contains("too many wrong tokens"));
+    assert_eq!(kvcli_as(&cluster, &ann, &["user", "whoami"]).expect_code(0).stdout, b"ann\tyes\tadmin --all\n");
+    wait_until("the log says it", WAIT_MAX, || cluster.log(0).contains("no user has this token"));
     assert_eq!(cluster.log(0).matches("no user has this token").count(), 1);
 }
 
@@ -275,4 +267,61 @@ fn a_wrong_role_or_user_changes_nothing_and_is_named() {
         cluster.kvcli(std::iter::once(&"user").chain(args)).expect_code(code).expect_says(&[words]);
     }
     assert_eq!(cluster.kvcli(["user", "list"]).expect_code(0).stdout, b"app\tno\t\n");
+}
+
+/// Three nodes, and the token of their admin `ann`.
+fn with_admin() -> (Cluster, PathBuf) {
+    let cluster = Cluster::start_calm(3);
+    cluster.kvcli(["user", "add", "ann"]).expect_code(0);
+    let ann = token(&cluster, None, "ann");
+    cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(0);
+    (cluster, ann)
+}
+
+#[test]
+fn a_new_token_is_kept_if_the_outcome_is_unknown() {
+    let (mut cluster, ann) = with_admin();
+    let (file, old) = (ann.to_str().expect("text"), std::fs::read(&ann).expect("a token"));
+    let leader = cluster.leader();
+    let others = [1, 2].map(|step| (leader + step) % 3);
+    others.iter().for_each(|number| cluster.pause(*number));
+    let ran = cluster
+        .kvcli_at([leader], ["--token-file", file, "--timeout", "2s", "user", "token", "ann", file, "--replace"])
+        .expect_one_of(&[3, 4]);
+    others.iter().for_each(|number| cluster.resume(*number));
+    assert_eq!(std::fs::read(&ann).expect("a token"), old);
+    let kept = ran.stderr.split(' ').rfind(|word| word.contains("token.new.")).map(Path::new);
+    assert_eq!(kept.is_some_and(Path::exists), ran.code == 4, "{ran}");
+    wait_until("one of them is valid", WAIT_MAX, || {
+        kept.into_iter().chain([&*ann]).any(|token| kvcli_as(&cluster, token, &["user", "list"]).code == 0)
+    });
+}
+
+#[test]
+fn lists_name_the_holder_and_an_admin_can_end_the_leases_of_a_removed_user() {
+    let (cluster, ann) = with_admin();
+    let admin = |args: &[&str]| String::from_utf8(kvcli_as(&cluster, &ann, args).expect_code(0).stdout).expect("text");
+    admin(&["user", "add", "bob"]);
+    let bob = token(&cluster, Some(&ann), "bob");
+    admin(&["user", "grant", "bob", "write", "b"]);
+    kvcli_as(&cluster, &bob, &["put", "--ttl", "1h", "b", "1"]).expect_code(0);
+    admin(&["put", "--ttl", "1h", "a", "1"]);
+    admin(&["user", "remove", "bob"]);
+    assert!(admin(&["lease", "list"]).contains("\tbob\t127."));
+    admin(&["user", "remove", "bob", "--revoke-leases"]);
+    assert_eq!(admin(&["scan"]), "a\t1\n");
+}
+
+#[test]
+fn a_removed_member_serves_nothing() {
+    for leads in [true, false] {
+        let cluster = Cluster::start(3);
+        let number = if leads { cluster.leader() } else { cluster.follower() };
+        wait_until("it is removed", WAIT_MAX, || cluster.kvcli(["member", "remove", "--force", &cluster.nodes[number].name]).code != 3);
+        wait_until("it refuses stale reads", WAIT_MAX, || {
+            let (mut raw, _) = Raw::client(&cluster.nodes[number].client_addr);
+            raw.request(1, &wire::Request::GetStale { key: b"k" });
+            matches!(raw.reply().1, wire::Reply::Unavailable { message } if message.contains("was removed"))
+        });
+    }
 }

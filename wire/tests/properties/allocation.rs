@@ -60,6 +60,8 @@ fn assert_in_proportion(bytes: &[u8]) {
             | Kind::Pong
             | Kind::Progress
             | Kind::Moved
+            | Kind::Forward
+            | Kind::ForwardReply
             | Kind::SnapshotFetch
             | Kind::SnapshotChunk
             | Kind::StateDigest => drop(wire::decode_peer(frame)),

@@ -78,6 +78,7 @@ fn peer_hello() -> impl Strategy<Value = PeerHello> {
                 last_entry,
                 http_addr,
                 max_data_bytes: last_entry.index.0,
+                members: Vec::new(),
             }
         },
     )
@@ -251,8 +252,15 @@ fn role() -> impl Strategy<Value = Role> {
 
 fn user() -> impl Strategy<Value = User> {
     let grant = (role(), bytes()).prop_map(|(role, prefix)| Grant { role, prefix });
-    let token = option::of(any::<[u8; 32]>().prop_map(TokenHash));
-    (text(NAME_LEN_MAX), token, vec(grant, 0..4)).prop_map(|(name, token, grants)| User { name, token, grants })
+    let tokens = vec(any::<[u8; 32]>().prop_map(TokenHash), 0..3);
+    (text(NAME_LEN_MAX), tokens, vec(grant, 0..4)).prop_map(|(name, tokens, grants)| User { name, tokens, grants })
+}
+
+fn holders() -> impl Strategy<Value = Vec<wire::Holder>> {
+    vec(
+        (text(NAME_LEN_MAX), text(NAME_LEN_MAX), any::<u64>()).prop_map(|(user, host, since_ms)| wire::Holder { user, host, since_ms }),
+        0..3,
+    )
 }
 
 pub(crate) fn reply() -> impl Strategy<Value = Reply> {
@@ -304,13 +312,16 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         page,
         changes,
         index().prop_map(|oldest| Reply::PositionGone { oldest }),
+        (option::of(user()), any::<bool>()).prop_map(|(user, enforced)| Reply::Caller { user, enforced }),
         Just(Reply::ScanLost),
         rejected.prop_map(|reason| Reply::Rejected { reason }),
         index().prop_map(|position| Reply::Changed { position }),
-        (index(), any::<bool>(), vec(lease_status(), 0..4)).prop_map(|(position, last, leases)| Reply::Leases { position, last, leases }),
+        (index(), any::<bool>(), vec(lease_status(), 0..4), holders(), any::<u64>())
+            .prop_map(|(position, last, leases, holders, time_ms)| Reply::Leases { position, last, leases, holders, time_ms }),
         (index(), select(vec![ClaimState::Held, ClaimState::Waiting, ClaimState::Ended, ClaimState::Unwanted]))
             .prop_map(|(position, state)| Reply::Claim { position, state }),
-        (index(), any::<bool>(), vec(lock_claim(), 0..4)).prop_map(|(position, last, claims)| Reply::Locks { position, last, claims }),
+        (index(), any::<bool>(), vec(lock_claim(), 0..4), holders(), any::<u64>())
+            .prop_map(|(position, last, claims, holders, time_ms)| Reply::Locks { position, last, claims, holders, time_ms }),
         node().prop_map(|leader| Reply::Transferred { leader }),
         (text(MESSAGE_LEN_MAX), any::<bool>()).prop_map(|(message, denied)| Reply::Refused { message, denied }),
         (index(), vec(user(), 0..4)).prop_map(|(position, users)| Reply::Users { position, users }),
@@ -381,6 +392,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                     refilling: disk_full,
                     copy_on_write: disk_full,
                     unreached: leader.into_iter().collect(),
+                    audit_stalled: true,
                 }),
             }
         },
@@ -414,6 +426,15 @@ impl OwnedCommand {
                     1 => UserOp::Remove { name },
                     2 => UserOp::Grant { name, role: *role, prefix },
                     3 => UserOp::Revoke { name, role: *role, prefix },
+                    5 => UserOp::AddToken { name, token: TokenHash([*which; 32]) },
+                    6 => UserOp::RevokeTokens { name },
+                    7 => {
+                        return Command::WriteBy {
+                            author: wire::Author { user: name, host: "::1" },
+                            call: *call,
+                            op: Op::DeletePrefix { prefix },
+                        };
+                    }
                     _ => UserOp::SetToken { name, token: TokenHash([*which; 32]) },
                 };
                 Command::Write { call: *call, op: Op::User(op) }
@@ -505,7 +526,7 @@ pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
             OwnedCommand::Announce(Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start })
         },
     );
-    let user = (call(), text(NAME_LEN_MAX), 0_u8..5, role(), bytes())
+    let user = (call(), text(NAME_LEN_MAX), 0_u8..8, role(), bytes())
         .prop_map(|(call, name, which, role, prefix)| OwnedCommand::User(call, name, which, role, prefix));
     let admin = any::<[u8; 32]>().prop_map(|hash| OwnedCommand::AddAdmin(TokenHash(hash)));
     let transaction = (call(), transaction()).prop_map(|(call, transaction)| OwnedCommand::Transaction(call, transaction));
@@ -647,6 +668,12 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
         Just(PeerFrame::Ping),
         Just(PeerFrame::Pong),
         Just(PeerFrame::Progress),
+        (any::<u64>(), option::of(text(NAME_LEN_MAX)), text(NAME_LEN_MAX)).prop_map(|(id, certificate, from)| PeerFrame::Forward {
+            id,
+            credentials: wire::Credentials { certificate, token: None, from },
+            request: Request::Write { command: b"any" }
+        }),
+        (any::<u64>(), index()).prop_map(|(id, position)| PeerFrame::ForwardReply { id, reply: Reply::Changed { position } }),
         (entry_id(), any::<u64>(), any::<bool>()).prop_map(|(last, offset, damaged)| PeerFrame::SnapshotFetch { last, offset, damaged }),
         (index(), any::<u64>()).prop_map(|(index, digest)| PeerFrame::StateDigest { index, digest }),
         (node(), disk_id(), any::<u32>(), text(ADDRESS_LEN_MAX)).prop_map(|(node, disk_id, start_number, peer_addr)| PeerFrame::Moved {

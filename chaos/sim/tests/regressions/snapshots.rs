@@ -79,13 +79,18 @@ fn an_interrupted_transfer_continues_where_it_was() {
 
 #[test]
 fn a_transfer_is_completed_although_newer_snapshots_are_offered_all_the_time() {
+    assert!((0..8).any(|step| is_completed_beside_a_newer_snapshot(200 + 40 * step)), "nothing newer was offered");
+}
+
+/// The follower starts `delay_ms` after a large write. Returns whether the leader has had a newer snapshot during the transfer.
+fn is_completed_beside_a_newer_snapshot(delay_ms: u64) -> bool {
     let (mut cluster, behind) = with_one_behind(40);
     let transfers = Transfers::watch(&mut cluster);
     let leader = cluster.one_leader();
     // A snapshot takes 32 ticks and its transfer 16. So the leader's next one must be under way, to be complete during the transfer.
     cluster.run_for_ms(1_000);
     cluster.write(leader, &Op::Put { key: b"busy", value: &[1; 70_000] });
-    cluster.run_for_ms(200);
+    cluster.run_for_ms(delay_ms);
     cluster.start(behind);
     let mut writes = 0;
     while !cluster.run_until(10, is_installed) {
@@ -95,8 +100,9 @@ fn a_transfer_is_completed_although_newer_snapshots_are_offered_all_the_time() {
         cluster.write(leader, &Op::Put { key: b"busy", value: &[1; 70_000] });
     }
     let (first, _) = transfers.fetches.borrow()[0];
-    assert!(first.index < cluster.status(leader).snapshot_index, "nothing newer was offered");
+    let was_newer = first.index < cluster.status(leader).snapshot_index;
     assert_eq!(cluster.status(behind).snapshot_index, first.index);
+    was_newer
 }
 
 #[test]

@@ -4,13 +4,15 @@ use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use raft::Index;
-use wire::{AccessToken, Change, Page, Reply, Request, Scan, Value, Watch, WriteOutcome, Written, prefix_end};
+use wire::{BusyReason, Change, Page, Reply, Request, Scan, Value, Watch, WriteOutcome, Written, prefix_end};
 
+use super::body::Framing;
 use super::head::Head;
+use super::keys::Write;
 use super::lines;
 use super::refusal::{refusal, too_long, unavailable, unknown};
 use super::response::{self, Response};
-use crate::server::limits::{HTTP_ANSWER_MAX, HTTP_WATCH_MS};
+use crate::server::limits::{HTTP_ANSWER_MAX, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX};
 
 /// The HTTP part of a client's connection: the request that is being answered, or was answered last.
 #[derive(Debug)]
@@ -18,18 +20,20 @@ pub(crate) struct Exchange {
     /// When the node was asked.
     pub(crate) since: Instant,
     pub(crate) ask: HttpRequestKind,
-    /// Path and query. Empty: the first request is not whole yet.
-    pub(crate) target: String,
-    /// The `Host` header.
-    pub(crate) host: String,
-    /// The token of the request, until it is checked.
-    pub(crate) token: Option<AccessToken>,
+    /// The head of the first request is not whole yet.
+    pub(crate) is_new: bool,
+    /// A write whose body is arriving, and the value so far.
+    pub(crate) upload: Option<(Write, Framing, Vec<u8>)>,
+    /// Since when the request fails, and is repeated.
+    failing_since: Option<Instant>,
+    /// The outcome of an attempt is unknown.
+    may_be_done: bool,
+    /// The client understands chunks.
+    is_chunked: bool,
     /// The response has no body.
     pub(crate) is_head: bool,
     /// The response is the last one.
     pub(crate) closes: bool,
-    /// The client was told to send the body of its next request.
-    pub(crate) continued: bool,
     /// The first part of the response was written.
     is_begun: bool,
     /// The node is to be asked again when everything is sent.
@@ -45,6 +49,7 @@ pub(crate) enum HttpRequestKind {
         key: Vec<u8>,
         /// Versions that the client has: its `If-None-Match`.
         known: String,
+        stale: bool,
     },
     Write {
         command: Vec<u8>,
@@ -56,7 +61,11 @@ pub(crate) enum HttpRequestKind {
     Version {
         key: Vec<u8>,
     },
-    List(Keys),
+    List {
+        keys: Keys,
+        limit: Option<u64>,
+        stale: bool,
+    },
     /// The next page of a list.
     Page {
         scan: u64,
@@ -77,16 +86,22 @@ impl Keys {
         let end = prefix_end(&prefix);
         Keys(prefix, end)
     }
+
+    /// Only those after this key.
+    pub(crate) fn after(self, key: Option<Vec<u8>>) -> Keys {
+        Keys(key.map_or(Vec::new(), |key| [&key[..], &[0]].concat()).max(self.0), self.1)
+    }
 }
 
 impl HttpRequestKind {
     pub(crate) fn request(&self) -> Request<'_> {
         match self {
-            HttpRequestKind::IsReady => Request::GetMany { stale: false, keys: Vec::new() },
+            HttpRequestKind::IsReady => Request::WhoAmI,
+            HttpRequestKind::Get { key, stale: true, .. } => Request::GetStale { key },
             HttpRequestKind::Get { key, .. } | HttpRequestKind::Version { key } => Request::Get { key },
             HttpRequestKind::Write { command, .. } => Request::Write { command },
-            HttpRequestKind::List(Keys(from, to)) => {
-                Request::Scan(Scan { stale: false, keys_only: false, from, to: to.as_deref(), limit: None })
+            HttpRequestKind::List { keys: Keys(from, to), limit, stale } => {
+                Request::Scan(Scan { stale: *stale, keys_only: false, from, to: to.as_deref(), limit: *limit })
             }
             HttpRequestKind::Page { scan } => Request::ScanNext { scan: *scan },
             HttpRequestKind::Watch { keys: Keys(from, to), since, wait_ms } => {
@@ -98,46 +113,68 @@ impl HttpRequestKind {
 
 impl Exchange {
     pub(crate) fn new(now: Instant) -> Exchange {
-        let (is_head, closes, continued, is_begun, goes_on) = Default::default();
+        let (upload, failing_since, may_be_done, is_head, closes, is_begun, goes_on) = Default::default();
         Exchange {
             since: now,
             ask: HttpRequestKind::IsReady,
-            target: String::new(),
-            host: String::new(),
-            token: None,
+            is_new: true,
+            upload,
+            failing_since,
+            may_be_done,
+            is_chunked: true,
             is_head,
             closes,
-            continued,
             is_begun,
             goes_on,
         }
     }
 
-    /// The exchange of a request that was complete at this time.
+    /// The exchange of a request whose head was complete at this time.
     pub(crate) fn of(head: &Head<'_>, now: Instant) -> Exchange {
-        let (target, host) = (head.target.to_owned(), head.host.unwrap_or_default().to_owned());
-        let token = head.token.map(|token| AccessToken(token.to_owned()));
-        Exchange { target, host, token, is_head: head.method == "HEAD", closes: head.closes, ..Exchange::new(now) }
+        Exchange { is_new: false, is_chunked: !head.is_http_1_0, is_head: head.method == "HEAD", closes: head.closes, ..Exchange::new(now) }
     }
 
-    /// The node was asked. It has copied a command that it needs.
-    pub(crate) fn asked(&mut self, now: Instant) {
-        (self.since, self.goes_on) = (now, false);
-        if let HttpRequestKind::Write { command, .. } = &mut self.ask {
-            *command = Vec::new();
+    /// The memory of the value of a write, in bytes.
+    pub(crate) fn body_len(&self) -> usize {
+        match (&self.upload, &self.ask) {
+            (Some((.., bytes)), _) | (_, HttpRequestKind::Write { command: bytes, .. }) => bytes.capacity(),
+            _ => 0,
         }
+    }
+
+    /// Whether to ask the node again instead of responding with this reply. A write keeps its session, so it takes effect once.
+    pub(crate) fn retries(&mut self, reply: &Reply, now: Instant) -> bool {
+        self.may_be_done |= *reply == Reply::LeadershipLost;
+        let is_passing = matches!(
+            reply,
+            Reply::NotLeader { .. }
+                | Reply::LeadershipLost
+                | Reply::Replaced
+                | Reply::Busy { reason: BusyReason::Uncommitted | BusyReason::Unwanted }
+        );
+        let max = match self.ask {
+            HttpRequestKind::IsReady => Duration::ZERO,
+            HttpRequestKind::Watch { .. } => HTTP_WATCH_RETRY_MAX,
+            _ => HTTP_RETRY_MAX,
+        };
+        self.failing_since = is_passing.then(|| self.failing_since.unwrap_or(now));
+        self.failing_since.is_some_and(|since| now.duration_since(since) < max)
     }
 
     pub(crate) fn respond(&self, response: &Response<'_>, out: &mut Vec<u8>) {
         response.write(!self.is_head, self.closes, out);
     }
 
-    /// Responds with the reply of the node. `leader`: where the leader serves HTTP, if another node leads.
-    pub(crate) fn reply(&mut self, reply: &Reply, leader: Option<&str>, out: &mut Vec<u8>) {
+    /// Responds with the reply of the node.
+    pub(crate) fn reply(&mut self, reply: &Reply, out: &mut Vec<u8>) {
+        if let HttpRequestKind::Write { command, .. } = &mut self.ask {
+            *command = Vec::new();
+        }
         let response = match (&self.ask, reply) {
-            (HttpRequestKind::IsReady, Reply::Page(_)) => Response::text("200 OK", "ready"),
-            (HttpRequestKind::IsReady, Reply::NotLeader { .. }) => unavailable("there is no leader that this node can reach"),
+            (HttpRequestKind::IsReady, Reply::Caller { .. }) => Response::text("200 OK", "ready"),
             (HttpRequestKind::Get { known, .. }, Reply::Value { position, value }) => found(value.as_ref(), *position, known),
+            (HttpRequestKind::Get { known, .. }, Reply::StaleValue { position, value, age_ms }) => found(value.as_ref(), *position, known)
+                .with(&format!("{AGE}: {}", age_ms.map_or("unknown".to_owned(), |ms| ms.to_string()))),
             (HttpRequestKind::Write { key, .. }, Reply::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. })) => {
                 (self.ask, self.goes_on) = (HttpRequestKind::Version { key: key.clone() }, true);
                 return;
@@ -146,32 +183,39 @@ impl Exchange {
             (HttpRequestKind::Version { .. }, Reply::Value { value, .. }) => {
                 precondition_failed(value.as_ref().map_or(0, |value| value.version))
             }
-            (HttpRequestKind::List(_) | HttpRequestKind::Page { .. }, Reply::Page(page)) => return self.page(page, out),
+            (HttpRequestKind::List { .. } | HttpRequestKind::Page { .. }, Reply::Page(page)) => return self.page(page, out),
             (HttpRequestKind::Watch { .. }, Reply::Changes { position, changes }) => return self.changes(*position, changes, out),
-            // The status is sent. Without the end of the response its client knows that something is missing.
-            _ if self.is_begun => return self.closes = true,
-            (_, Reply::NotLeader { .. }) if let Some(leader) = leader => {
-                let location = format!("Location: //{leader}{}", self.target);
-                Response::text("307 Temporary Redirect", "another node leads").with(&location)
-            }
+            _ if self.is_begun => return self.abort(&refusal(reply), out),
+            (HttpRequestKind::Write { .. }, _) if self.may_be_done => unknown(),
             (_, reply) => refusal(reply),
         };
         self.respond(&response, out);
+    }
+
+    /// Ends a response whose status is sent. Its last chunk is missing, but not every client or proxy notices that. So its last line says it.
+    fn abort(&mut self, why: &Response<'_>, out: &mut Vec<u8>) {
+        let error = serde_json::json!({ "error": String::from_utf8_lossy(&why.body).trim_end() });
+        let line = if self.is_endless() { format!(": {error}\n\n") } else { format!("{error}\n") };
+        response::part(self.is_chunked, out, |out| out.extend_from_slice(line.as_bytes()));
+        self.closes = true;
     }
 
     /// Writes the beginning of a response of unknown length, unless that was done.
     fn begin(&mut self, content_type: &str, position: Index, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.is_begun, true) {
             let fields = format!("Content-Type: {content_type}\r\n{POSITION}: {}", position.0);
-            response::begin(&fields, self.closes, out);
+            response::begin(&fields, self.is_chunked, self.closes, out);
         }
     }
 
     fn page(&mut self, page: &Page, out: &mut Vec<u8>) {
-        self.begin("application/x-ndjson", page.position, out);
-        response::part(out, |out| page.items.iter().for_each(|item| lines::item(item, out)));
+        let age = page.age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
+        self.begin(&format!("application/x-ndjson{age}"), page.position, out);
+        response::part(self.is_chunked, out, |out| page.items.iter().for_each(|item| lines::item(item, out)));
         if page.last {
-            response::end(out);
+            if self.is_chunked {
+                response::end(out);
+            }
         } else {
             (self.ask, self.goes_on) = (HttpRequestKind::Page { scan: page.scan }, true);
         }
@@ -179,8 +223,9 @@ impl Exchange {
 
     /// Each change is an event. The id of an event is the position from which the client can resume, so the changes of a transaction share one id.
     fn changes(&mut self, reached: Index, changes: &[Change], out: &mut Vec<u8>) {
-        self.begin("text/event-stream\r\nCache-Control: no-cache", reached, out);
-        response::part(out, |out| {
+        // Otherwise nginx keeps the events until its buffer is full.
+        self.begin("text/event-stream\r\nX-Accel-Buffering: no", reached, out);
+        response::part(self.is_chunked, out, |out| {
             let mut told = None;
             for (place, change) in changes.iter().enumerate() {
                 out.extend_from_slice(b"data: ");
@@ -216,7 +261,7 @@ impl Exchange {
     pub(crate) fn time_out(&mut self, out: &mut Vec<u8>) {
         self.closes = true;
         match &self.ask {
-            _ if self.is_begun => {}
+            _ if self.is_begun => self.abort(&unavailable("no answer in time"), out),
             HttpRequestKind::Write { .. } => self.respond(&unknown(), out),
             _ => self.respond(&unavailable("no answer from a majority of the members"), out),
         }
@@ -225,6 +270,8 @@ impl Exchange {
 
 /// The log index at which a write took effect, or whose state a response shows.
 const POSITION: &str = "Kvraft-Position";
+/// How old the state of a stale read may be, in milliseconds.
+const AGE: &str = "Kvraft-Age-Ms";
 
 fn found<'a>(value: Option<&'a Value>, position: Index, known: &str) -> Response<'a> {
     let position = format!("{POSITION}: {}", position.0);
@@ -233,6 +280,7 @@ fn found<'a>(value: Option<&'a Value>, position: Index, known: &str) -> Response
     let is_known = known.split(',').any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*");
     let (status, body) = if is_known { ("304 Not Modified", &[][..]) } else { ("200 OK", &value.value[..]) };
     let response = Response { status, fields: String::new(), body: Cow::Borrowed(body) };
+    let response = value.lease.iter().fold(response, |response, lease| response.with(&format!("Kvraft-Ttl-Ms: {}", lease.remaining_ms)));
     response.with("Content-Type: application/octet-stream").with(&format!("ETag: {tag}")).with(&position)
 }
 
@@ -241,10 +289,15 @@ fn done(written: &Written, next_version: u64) -> Response<'static> {
         WriteOutcome::NotFound => return no_such_key(),
         WriteOutcome::NotSwapped => return precondition_failed(written.version),
         WriteOutcome::ValueTooLong | WriteOutcome::WriteFailed { .. } => return too_long(),
+        WriteOutcome::NotANumber => return Response::text("409 Conflict", "the value is not a number"),
+        WriteOutcome::Overflow => return Response::text("409 Conflict", "the sum does not fit into 64 bits"),
         WriteOutcome::Committed => next_version,
         _ => written.version,
     };
-    let response = Response { status: "204 No Content", fields: String::new(), body: Cow::Borrowed(&[]) };
+    let response = match written.outcome {
+        WriteOutcome::Incremented(sum) => Response::text("200 OK", sum.to_string()),
+        _ => Response { status: "204 No Content", fields: String::new(), body: Cow::Borrowed(&[]) },
+    };
     response.with_version(version).with(&format!("{POSITION}: {}", written.position.0))
 }
 
@@ -265,12 +318,12 @@ mod tests {
     use super::*;
 
     /// The response to a write.
-    fn response(reply: &Reply, leader: Option<&str>) -> String {
+    fn response(reply: &Reply, earlier: Option<Reply>) -> String {
         let mut exchange = Exchange::new(Instant::now());
         exchange.ask = HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
-        exchange.target = "/kv/k".to_owned();
+        assert!(earlier.is_none_or(|earlier| exchange.retries(&earlier, Instant::now())));
         let mut out = Vec::new();
-        exchange.reply(reply, leader, &mut out);
+        exchange.reply(reply, &mut out);
         String::from_utf8(out).unwrap()
     }
 
@@ -292,27 +345,23 @@ mod tests {
             (Reply::Rejected { reason: RejectedReason::ValueTooLong }, "413"),
             (Reply::Rejected { reason: RejectedReason::KeyTooLong }, "400"),
         ] {
+            assert!(response(&reply, Some(Reply::LeadershipLost)).starts_with("HTTP/1.1 504"), "a refused retry settles nothing");
             let text = response(&reply, None);
             assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "{reply:?}: {text}");
             assert_eq!(text.contains("unknown: it may have happened"), status == "504", "{text}");
             assert_eq!(text.contains("Retry-After: 1"), ["503", "429"].contains(&status), "{text}");
         }
-        let text = response(&not_leader(Some(2)), Some("h:7317"));
-        assert!(text.starts_with("HTTP/1.1 307 ") && text.contains("\r\nLocation: //h:7317/kv/k\r\n"), "{text}");
     }
 
     #[test]
     fn a_response_that_has_begun_ends_without_its_end_if_the_node_cannot_go_on() {
         let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
-        exchange.ask = HttpRequestKind::List(Keys::with_prefix(Vec::new()));
+        exchange.ask = HttpRequestKind::List { keys: Keys::with_prefix(Vec::new()), limit: None, stale: false };
         let page = Page { scan: 7, position: Index(9), age_ms: None, last: false, items: Vec::new() };
-        exchange.reply(&Reply::Page(page), None, &mut out);
+        exchange.reply(&Reply::Page(page), &mut out);
         assert!(exchange.goes_on && !exchange.closes);
-        let len = out.len();
-        exchange.reply(&Reply::ScanLost, None, &mut out);
-        assert!(exchange.closes && out.len() == len, "{}", String::from_utf8_lossy(&out));
-        exchange.time_out(&mut out);
-        assert_eq!(out.len(), len);
+        exchange.reply(&Reply::ScanLost, &mut out);
+        assert!(exchange.closes && out.ends_with(b"{\"error\":\"not done: try again\"}\n\r\n"), "{}", String::from_utf8_lossy(&out));
     }
 
     #[test]
@@ -328,7 +377,7 @@ mod tests {
             leased: false,
         };
         let changes = vec![change(5, "a"), change(5, "b"), change(6, "c")];
-        exchange.reply(&Reply::Changes { position: Index(8), changes }, None, &mut out);
+        exchange.reply(&Reply::Changes { position: Index(8), changes }, &mut out);
         let text = String::from_utf8(out).unwrap();
         let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
         assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 3), "{text}");

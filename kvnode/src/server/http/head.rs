@@ -2,13 +2,13 @@
 
 use httparse::{EMPTY_HEADER, Error, Header, Request, Status};
 
+use super::body::Framing;
 use super::response::Response;
 use crate::server::limits::{HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, HTTP_HEADERS_MAX};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Head<'a> {
     pub(crate) method: &'a str,
-    pub(crate) target: &'a str,
     /// The target up to the first question mark, and the rest. Both are encoded.
     pub(crate) path: &'a str,
     pub(crate) query: &'a str,
@@ -19,12 +19,16 @@ pub(crate) struct Head<'a> {
     pub(crate) host: Option<&'a str>,
     /// The `Origin` header: the web page whose script has sent the request.
     pub(crate) origin: Option<&'a str>,
+    /// The `Sec-Fetch-Site` header: where the page is from that has caused the request. Browsers send it only with TLS or to their own machine.
+    pub(crate) site: Option<&'a str>,
+    /// It has a field that browsers send when they load a page or a part of one.
+    pub(crate) is_from_browser: bool,
     /// The token in `Authorization: Bearer TOKEN`. Empty: the header has another form.
     pub(crate) token: Option<&'a str>,
     pub(crate) is_http_1_0: bool,
     /// Length of the head itself.
     pub(crate) len: usize,
-    pub(crate) body_len: usize,
+    pub(crate) body: Framing,
     /// The connection ends with this request.
     pub(crate) closes: bool,
     /// The client waits for `100 Continue` before it sends the body.
@@ -42,7 +46,9 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
             let message = format!("URL and header fields may have {HTTP_HEAD_LEN_MAX} bytes and {HTTP_HEADERS_MAX} fields");
             return Err(Response::text("431 Request Header Fields Too Large", message));
         }
-        Err(error) => return Err(Response::text("400 Bad Request", format!("this is not an HTTP request: {error}"))),
+        Err(error) => {
+            return Err(Response::text("400 Bad Request", format!("this port is for HTTP, and this is not an HTTP request: {error}")));
+        }
     };
     let (method, target) = (request.method.unwrap_or_default(), request.path.unwrap_or_default());
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -50,14 +56,16 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
         let mut words = fields(request.headers, name).flat_map(|value| value.split(|byte| *byte == b','));
         words.any(|found| found.trim_ascii().eq_ignore_ascii_case(word.as_bytes()))
     };
-    if fields(request.headers, "transfer-encoding").next().is_some() {
-        let message = "the length of the body must be known: curl --data-binary @- sends it".to_owned();
-        return Err(Response::text("411 Length Required", message));
-    }
+    let is_there = |name| fields(request.headers, name).next().is_some();
+    let body = match field(request.headers, "transfer-encoding") {
+        None => Framing::Length(body_len(request.headers)?),
+        // With both, a proxy might see another end of the request than this node.
+        Some(coding) if coding.eq_ignore_ascii_case("chunked") && !is_there("content-length") => Framing::ChunkSize,
+        Some(_) => return Err(Response::text("400 Bad Request", "send either Content-Length or Transfer-Encoding: chunked")),
+    };
     let is_http_1_0 = request.version == Some(0);
     Ok(Some(Head {
         method,
-        target,
         path,
         query,
         if_match: field(request.headers, "if-match"),
@@ -65,10 +73,14 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
         last_event_id: field(request.headers, "last-event-id"),
         host: field(request.headers, "host"),
         origin: field(request.headers, "origin"),
-        token: field(request.headers, "authorization").map(|value| value.strip_prefix("Bearer ").unwrap_or_default()),
+        token: field(request.headers, "authorization").map(|value| {
+            value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map_or("", |(_, token)| token.trim())
+        }),
         is_http_1_0,
         len,
-        body_len: body_len(request.headers)?,
+        body,
+        site: field(request.headers, "sec-fetch-site"),
+        is_from_browser: ["origin", "referer", "upgrade-insecure-requests"].into_iter().any(is_there),
         closes: is_http_1_0 || has("connection", "close"),
         awaits_continue: has("expect", "100-continue"),
     }))

@@ -1,55 +1,51 @@
 //! Translates HTTP requests for keys to requests to the node.
 
-use std::net::Ipv4Addr;
-
 use percent_encoding::percent_decode_str;
 use raft::Index;
-use wire::{CallId, Condition, Expect, KeyWrite, Op, OwnedTransaction, encode_write};
+use wire::{CallId, Condition, Expect, KeyWrite, NewLease, Op, OwnedTransaction, encode_write};
 
+use super::Task;
 use super::exchange::{HttpRequestKind, Keys};
 use super::head::Head;
 use super::response::Response;
 
-/// The request to the node, or an immediate response.
-pub(super) fn ask(head: &Head<'_>, body: &[u8], call: CallId) -> Result<HttpRequestKind, Response<'static>> {
-    let one_key = match head.path {
-        "/kv" | "/kv/" | "/watch" => None,
-        path => Some(
-            path.strip_prefix("/kv/").ok_or_else(|| Response::text("404 Not Found", "try /kv/KEY, /kv/?prefix=P or /watch?prefix=P"))?,
-        ),
-    };
-    match one_key {
-        // Otherwise every page could use any browser that can connect to this node.
-        _ if head.origin.is_some() => Err(Response::text("403 Forbidden", "scripts of web pages are refused")),
-        Some(key) => of_key(head, percent_decode_str(key).collect(), body, call),
-        None if head.method != "GET" => Err(Response::not_allowed("GET")),
-        // Its responses have a known length.
-        None if head.is_http_1_0 => Err(Response::text("505 HTTP Version Not Supported", "this needs HTTP/1.1")),
-        None if head.path == "/watch" => watch(head, call.birth_index),
-        None => list(head.query),
+/// A write without its value.
+#[derive(Debug)]
+pub(crate) struct Write {
+    key: Vec<u8>,
+    verb: Verb,
+    expected: Option<Expect<'static>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Verb {
+    Put(Option<NewLease>),
+    Append,
+    Incr(i64),
+    Delete,
+}
+
+/// `now` is the present position. `Err`: the response.
+pub(super) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
+    match head.path {
+        "/kv" | "/kv/" | "/watch" if head.method != "GET" => Err(Response::not_allowed("GET")),
+        "/kv" | "/kv/" => list(head.query).map(Task::Ask),
+        "/watch" => watch(head, now).map(Task::Ask),
+        path if let Some(key) = path.strip_prefix("/kv/") => of_key(head, percent_decode_str(key).collect()),
+        _ => Err(Response::text("404 Not Found", "try /kv/KEY, /kv/?prefix=P or /watch?prefix=P")),
     }
 }
 
-/// Whether this node can have this name: an address, `localhost`, or one that a member advertises. Otherwise a web page could point its own name at this node
-/// (DNS rebinding), and read all keys through any browser that can connect.
-pub(super) fn is_known<'a>(host: &str, mut advertised: impl Iterator<Item = &'a String>) -> bool {
-    let name = |address: &str| address.rsplit_once(':').map_or(address, |(name, _)| name).to_ascii_lowercase();
-    let host = name(host);
-    host.starts_with('[')
-        || host.parse::<Ipv4Addr>().is_ok()
-        || ["", "localhost"].contains(&host.as_str())
-        || advertised.any(|known| name(known) == host)
-}
-
-/// `GET /kv/?prefix=P`.
+/// `GET /kv/?prefix=P&after=KEY&limit=N&stale`.
 fn list(query: &str) -> Result<HttpRequestKind, Response<'static>> {
-    let [prefix] = parameters(query, ["prefix"])?;
-    Ok(HttpRequestKind::List(Keys::with_prefix(prefix)))
+    let [prefix, after, limit, stale] = parameters(query, ["prefix", "after", "limit", "stale"])?;
+    let limit = limit.map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys"))).transpose()?;
+    Ok(HttpRequestKind::List { keys: Keys::with_prefix(prefix.unwrap_or_default()).after(after), limit, stale: is_stale(stale)? })
 }
 
 /// `GET /watch?prefix=P&since=N`. Without N it begins at `now`.
 fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'static>> {
-    let [prefix, since] = parameters(head.query, ["prefix", "since"])?;
+    let [prefix, since] = parameters(head.query, ["prefix", "since"])?.map(Option::unwrap_or_default);
     // A client that has lost its connection repeats the URL, and adds the last id that it has seen.
     let since = head.last_event_id.map_or(since, |id| id.as_bytes().to_vec());
     let since = if since.is_empty() { Some(now) } else { number(&since).map(Index) };
@@ -58,41 +54,69 @@ fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'stati
     Ok(HttpRequestKind::Watch { keys: Keys::with_prefix(prefix), since, wait_ms: 0 })
 }
 
-/// A request for one key. A write is the only call of its session.
-fn of_key(head: &Head<'_>, key: Vec<u8>, body: &[u8], call: CallId) -> Result<HttpRequestKind, Response<'static>> {
-    match (head.method, head.query) {
-        ("GET" | "HEAD", "") => Ok(HttpRequestKind::Get { key, known: head.if_none_match.unwrap_or_default().to_owned() }),
-        ("PUT" | "DELETE", "") | ("POST", "append") => Ok(write(head.method, key, expected(head)?, body, call)),
-        ("GET" | "HEAD" | "PUT" | "DELETE" | "POST", _) => {
-            Err(bad("a key takes GET, PUT, DELETE, and POST with ?append, without other parameters"))
+fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
+    let verb = match head.method {
+        "GET" | "HEAD" => {
+            let ([stale], known) = (parameters(head.query, ["stale"])?, head.if_none_match.unwrap_or_default().to_owned());
+            return Ok(Task::Ask(HttpRequestKind::Get { key, known, stale: is_stale(stale)? }));
         }
-        _ => Err(Response::not_allowed("GET, HEAD, PUT, DELETE, POST")),
+        "PUT" => {
+            let [ttl] = parameters(head.query, ["ttl"])?;
+            let ttl = ttl.map(|ttl| number::<humantime::Duration>(&ttl).ok_or_else(|| bad("ttl is a time with a unit, such as 30s")));
+            Verb::Put(ttl.transpose()?.map(|ttl| NewLease::from(*ttl)))
+        }
+        "POST" => match parameters(head.query, ["append", "incr"])? {
+            [Some(_), None] => Verb::Append,
+            [None, Some(_)] if head.if_match.or(head.if_none_match).is_some() => {
+                return Err(bad("incr takes no condition: use PUT with If-Match"));
+            }
+            [None, Some(amount)] if amount.is_empty() => Verb::Incr(1),
+            [None, Some(amount)] => Verb::Incr(number(&amount).ok_or_else(|| bad("incr is a whole number, such as 5 or -1"))?),
+            _ => return Err(bad("POST takes either ?append or ?incr")),
+        },
+        "DELETE" if head.query.is_empty() => Verb::Delete,
+        "DELETE" => return Err(bad("DELETE takes no parameters")),
+        _ => return Err(Response::not_allowed("GET, HEAD, PUT, DELETE, POST")),
+    };
+    Ok(Task::Write(Write { key, verb, expected: expected(head)? }))
+}
+
+impl Write {
+    /// The request to the node. A write is the only call of its session.
+    pub(super) fn with_value(self, value: &[u8], call: CallId) -> Task {
+        let (key, mut transaction, mut next_version) = (&self.key[..], OwnedTransaction::default(), 0);
+        let op = match (self.verb, self.expected) {
+            (Verb::Put(Some(lease)), expect) => Op::PutLeased { key, expect, lease, value },
+            (Verb::Put(None), None) => Op::Put { key, value },
+            (Verb::Append, None) => Op::Append { key, value },
+            (Verb::Put(None), Some(expect)) | (Verb::Append, Some(expect @ Expect::Absent)) => Op::Cas { key, expect, value },
+            (Verb::Incr(_), _) if !value.is_empty() => return Task::Respond(bad("incr takes no body: write the amount as in ?incr=5")),
+            (Verb::Incr(amount), _) => Op::Incr { key, amount },
+            (Verb::Delete, None) => Op::Delete { key },
+            // Only transactions can append or delete on a condition.
+            (Verb::Append | Verb::Delete, Some(expect)) => {
+                transaction.check(key, Condition::from(expect));
+                if let (Verb::Append, Expect::Version(version)) = (self.verb, expect) {
+                    transaction.write(KeyWrite::Append { key, value });
+                    next_version = version.saturating_add(1);
+                } else {
+                    transaction.write(KeyWrite::Delete { key });
+                }
+                Op::Transaction(transaction.borrow())
+            }
+        };
+        let mut command = Vec::new();
+        encode_write(&call, &op, &mut command);
+        Task::Ask(HttpRequestKind::Write { command, key: self.key, next_version })
     }
 }
 
-fn write(method: &str, key: Vec<u8>, expected: Option<Expect<'_>>, value: &[u8], call: CallId) -> HttpRequestKind {
-    let (mut transaction, mut next_version) = (OwnedTransaction::default(), 0);
-    let op = match (method, expected) {
-        ("PUT", None) => Op::Put { key: &key, value },
-        ("POST", None) => Op::Append { key: &key, value },
-        ("PUT", Some(expect)) | ("POST", Some(expect @ Expect::Absent)) => Op::Cas { key: &key, expect, value },
-        (_, None) => Op::Delete { key: &key },
-        // Only transactions can append or delete on a condition.
-        (_, Some(expect)) => {
-            let condition = if let Expect::Version(version) = expect { Condition::Version(version) } else { Condition::Absent };
-            transaction.check(&key, condition);
-            if let ("POST", Condition::Version(version)) = (method, condition) {
-                transaction.write(KeyWrite::Append { key: &key, value });
-                next_version = version.saturating_add(1);
-            } else {
-                transaction.write(KeyWrite::Delete { key: &key });
-            }
-            Op::Transaction(transaction.borrow())
-        }
-    };
-    let mut command = Vec::new();
-    encode_write(&call, &op, &mut command);
-    HttpRequestKind::Write { command, key, next_version }
+fn is_stale(value: Option<Vec<u8>>) -> Result<bool, Response<'static>> {
+    match value.map(|value| value.to_ascii_lowercase()).as_deref() {
+        Some(b"" | b"1" | b"true") => Ok(true),
+        None | Some(b"0" | b"false") => Ok(false),
+        Some(_) => Err(bad("stale is true or false")),
+    }
 }
 
 /// The condition of a write.
@@ -108,43 +132,22 @@ fn expected(head: &Head<'_>) -> Result<Option<Expect<'static>>, Response<'static
     }
 }
 
-/// The values of these parameters, empty if they are missing.
-fn parameters<const N: usize>(query: &str, names: [&str; N]) -> Result<[Vec<u8>; N], Response<'static>> {
-    let mut values = [const { Vec::new() }; N];
+/// The values of these parameters.
+fn parameters<const N: usize>(query: &str, names: [&str; N]) -> Result<[Option<Vec<u8>>; N], Response<'static>> {
+    let mut values = [const { None }; N];
     for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
         let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
         let place =
             names.iter().position(|known| *known == name).ok_or_else(|| bad(&format!("the parameters here are: {}", names.join(", "))))?;
-        values[place] = percent_decode_str(&value.replace('+', " ")).collect();
+        values[place] = Some(percent_decode_str(&value.replace('+', " ")).collect());
     }
     Ok(values)
 }
 
-fn number(digits: &[u8]) -> Option<u64> {
+fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
 fn bad(why: &str) -> Response<'static> {
     Response::text("400 Bad Request", why)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_names_that_can_be_those_of_a_node_are_known() {
-        let advertised = ["kv1.example.org:7317".to_owned()];
-        for (host, known) in [
-            ("127.0.0.1:7317", true),
-            ("[::1]:7317", true),
-            ("LocalHost:7317", true),
-            ("", true),
-            ("kv1.example.org", true),
-            ("example.org:7317", false),
-            ("127.0.0.1.example.org", false),
-        ] {
-            assert_eq!(is_known(host, advertised.iter()), known, "{host}");
-        }
-    }
 }

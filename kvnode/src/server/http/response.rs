@@ -51,19 +51,26 @@ impl Response<'_> {
     }
 }
 
+/// A browser must not hand any response to a page of another origin, not even as a script, an image or a frame. No cache may keep one.
+const PROTECTION: &str =
+    "Cross-Origin-Resource-Policy: same-origin\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: DENY\r\nCache-Control: no-store\r\n";
+
 fn head(status: &str, fields: &[&str], closes: bool, out: &mut Vec<u8>) {
     let close = if closes { "Connection: close\r\n" } else { "" };
-    write!(out, "HTTP/1.1 {status}\r\n{}{close}\r\n", fields.concat()).expect("memory does not fail");
+    write!(out, "HTTP/1.1 {status}\r\n{PROTECTION}{}{close}\r\n", fields.concat()).expect("memory does not fail");
 }
 
-/// Begins a response whose length is unknown.
-pub(crate) fn begin(fields: &str, closes: bool, out: &mut Vec<u8>) {
-    head("200 OK", &[fields, "\r\nTransfer-Encoding: chunked\r\n"], closes, out);
+/// Begins a response whose length is unknown. HTTP/1.0 has no chunks: there the body ends with the connection.
+pub(crate) fn begin(fields: &str, is_chunked: bool, closes: bool, out: &mut Vec<u8>) {
+    head("200 OK", &[fields, "\r\n", if is_chunked { "Transfer-Encoding: chunked\r\n" } else { "" }], closes, out);
 }
 
 /// Adds a part of the body, with its length before it. An empty one would end the response.
-pub(crate) fn part(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn part(is_chunked: bool, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     const LENGTH: usize = "00000000\r\n".len();
+    if !is_chunked {
+        return write(out);
+    }
     let start = out.len();
     out.extend_from_slice(&[0; LENGTH]);
     write(out);

@@ -15,7 +15,7 @@ use crate::server::Server;
 use crate::server::connection::{ConnectionState, ListenerKind};
 
 impl Server {
-    /// `origin`: the address of the web page whose script asks. Only status pages of members may see the answer.
+    /// `origin`: the address of the web page whose script asks. It is the status page of a member.
     pub(super) fn metrics(&self, origin: Option<&str>) -> Response<'static> {
         let mut metrics = Metrics::new();
         self.node.add_metrics(&mut metrics);
@@ -44,15 +44,15 @@ impl Server {
             "Connections that were refused, or closed because of an error of the other side",
             self.refused_count,
         );
-        metrics.counter("wrong_tokens", "Clients with a token that no user has", self.error_limits.wrong_tokens.count);
+        metrics.counter("wrong_tokens", "Clients with a token that no user has", self.error_limits.wrong_tokens);
         let until_s = self.node.certificate_until_s.map(|until_s| (Vec::new(), until_s));
         metrics.gauges(
             "certificate_expiry_timestamp_seconds",
             "When the certificate of this node expires, in seconds since 1970; 0: others refuse it already",
             until_s.into_iter(),
         );
-        let lost = self.network.audit.as_ref().map(|audit| (Vec::new(), audit.lost));
-        metrics.counters("audit_lost_lines", "Lines dropped from --audit-log because the disk was slow or full", lost.into_iter());
+        let waiting = self.network.audit.as_ref().map(|audit| (Vec::new(), audit.waiting_bytes() as u64));
+        metrics.gauges("audit_waiting_bytes", "Lines that are not in the file of --audit-log yet", waiting.into_iter());
         let [received, sent] = self.network.client_bytes;
         metrics.counters(
             "client_bytes",
@@ -75,10 +75,7 @@ impl Server {
         }
         let body = Cow::Owned(metrics.text().into_bytes());
         let response = Response { status: "200 OK", fields: String::new(), body }.with(&format!("Content-Type: {CONTENT_TYPE}"));
-        let is_member = |origin: &&str| {
-            origin.split_once("://").is_some_and(|(_, page)| self.network.http_addrs.values().any(|address| address == page))
-        };
-        match origin.filter(is_member) {
+        match origin {
             Some(origin) => response.with(&format!("Access-Control-Allow-Origin: {origin}")).with("Access-Control-Allow-Credentials: true"),
             None => response,
         }

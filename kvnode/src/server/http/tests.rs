@@ -30,7 +30,7 @@ impl Host {
     fn start() -> Host {
         let dir = tempfile::tempdir().unwrap();
         let mut host = Host { server: *turns::server(dir.path()), events: Events::with_capacity(100), _dir: dir };
-        while !host.server.node.state().members.formed() {
+        while host.server.node.state().level.level < wire::LEVEL_MAX {
             host.turn();
         }
         host
@@ -78,7 +78,8 @@ impl Host {
     }
 }
 
-const ALIVE: &str = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 6\r\n\r\nalive\n";
+const ALIVE: &str = "HTTP/1.1 200 OK\r\nCross-Origin-Resource-Policy: same-origin\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: DENY\r\n\
+    Cache-Control: no-store\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 6\r\n\r\nalive\n";
 
 #[test]
 fn requests_on_one_connection_are_answered_in_their_order() {
@@ -131,7 +132,7 @@ fn a_request_beyond_a_limit_is_refused_and_its_client_can_read_why() {
         (format!("PUT / HTTP/1.1\r\nContent-Length: {}0\r\n\r\n", u64::MAX), "413 "),
         ("PUT / HTTP/1.1\r\nContent-Length: +1\r\n\r\n1".to_owned(), "400 "),
         ("PUT / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n12".to_owned(), "400 "),
-        ("PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n".to_owned(), "411 "),
+        ("PUT /kv/k HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: 1\r\n\r\n1\r\na\r\n0\r\n\r\n".to_owned(), "400 "),
         ("GET / HTTP/2.0\r\n\r\n".to_owned(), "400 "),
         ("\0\0\0\0 kvraft".to_owned(), "400 "),
     ] {
@@ -145,7 +146,7 @@ fn a_request_beyond_a_limit_is_refused_and_its_client_can_read_why() {
 fn a_client_that_waits_for_it_is_told_once_to_send_the_body() {
     let mut host = Host::start();
     let mut stream = host.connect();
-    host.send(&mut stream, b"PUT /livez HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n");
+    host.send(&mut stream, b"PUT /kv/k HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n");
     let mut buffer = [0; 100];
     let told = loop {
         match stream.read(&mut buffer) {
@@ -158,7 +159,7 @@ fn a_client_that_waits_for_it_is_told_once_to_send_the_body() {
         host.send(&mut stream, byte);
     }
     stream.shutdown(Shutdown::Write).unwrap();
-    assert!(host.read_to_end(stream).starts_with("HTTP/1.1 405"));
+    assert!(host.read_to_end(stream).starts_with("HTTP/1.1 204"));
 }
 
 #[test]
@@ -172,7 +173,7 @@ fn half_a_request_and_a_request_without_an_answer_end_in_time() {
     assert_eq!(host.read_to_end(silent), "");
 
     let mut half = host.connect();
-    host.send(&mut half, b"GET /livez HTTP/1.1\r\n");
+    host.send(&mut half, b"PUT /kv/k HTTP/1.1\r\nContent-Length: 2\r\n\r\na");
     let has_begun =
         |connection: &Connection| matches!(&connection.state, ConnectionState::Client(client) if client.unfinished_since.is_some());
     while !host.server.network.iter().any(|(_, connection)| has_begun(connection)) {
@@ -209,7 +210,10 @@ fn a_wrong_request_for_keys_changes_nothing() {
         ("PUT /kv/k?append HTTP/1.1\r\n", "400 "),
         ("PATCH /kv/k HTTP/1.1\r\n", "405 "),
         ("GET /kv/?prefx=a HTTP/1.1\r\n", "400 "),
-        ("GET /kv/ HTTP/1.0\r\n", "505 "),
+        ("GET /kv/?limit=x HTTP/1.1\r\n", "400 "),
+        ("PUT /kv/k?ttl=5 HTTP/1.1\r\n", "400 "),
+        ("PUT /kv/k?ttl=1ms HTTP/1.1\r\n", "400 "),
+        ("POST /kv/k?incr=1.5 HTTP/1.1\r\n", "400 "),
         ("GET /kvs HTTP/1.1\r\n", "404 "),
         ("PUT /kv/k HTTP/1.1\r\nIf-Match: *\r\n", "400 "),
         ("PUT /kv/k HTTP/1.1\r\nIf-Match: \"1\", \"2\"\r\n", "400 "),
@@ -226,6 +230,54 @@ fn a_wrong_request_for_keys_changes_nothing() {
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {answer}");
         assert_eq!(answer.matches("HTTP/1.1 ").count(), 1, "{request}: {answer}");
     }
+}
+
+#[test]
+fn a_foreign_page_is_refused_whatever_it_asks_for() {
+    let mut host = Host::start();
+    host.server.http_hosts = vec!["*.example.org".to_owned()];
+    let mut status = |path, field| host.say(format!("GET {path} HTTP/1.1\r\n{field}\r\n\r\n").as_bytes())[9..12].to_owned();
+    for path in ["/kv/", "/metrics", "/members"] {
+        for field in [
+            "Origin: http://h",
+            "Sec-Fetch-Site: cross-site",
+            "Sec-Fetch-Site: same-site",
+            "Host: example.org",
+            "Host: 127.0.0.1.example.com",
+        ] {
+            assert_eq!(status(path, field), "403", "{path} {field}");
+        }
+        for field in ["Sec-Fetch-Site: none", "Sec-Fetch-Mode: cors", "Host: KV.example.org:80", "Host: [::1]:7317", "Host: LocalHost:7317"]
+        {
+            assert_eq!(status(path, field), "200", "{path} {field}");
+        }
+    }
+    assert_eq!([status("/kv/k", "Referer: http://h/"), status("/kv/k", "Upgrade-Insecure-Requests: 1")], ["403"; 2]);
+}
+
+#[test]
+fn ttl_incr_stale_and_limit_do_what_they_say() {
+    let mut host = Host::start();
+    let mut ask = |line: &str| host.say(format!("{line} HTTP/1.0\r\n\r\n").as_bytes());
+    assert!(ask("POST /kv/a?incr").ends_with("\r\n1\n") && ask("POST /kv/a?incr=-3").ends_with("\r\n-2\n"));
+    assert!(ask("PUT /kv/b?ttl=1h").contains(" 204 ") && ask("GET /kv/b").contains("Kvraft-Ttl-Ms: 3"));
+    assert!(ask("POST /kv/b?incr").contains(" 409 "));
+    assert!(ask("GET /kv/a?stale").contains("Kvraft-Age-Ms: ") && !ask("GET /kv/a?stale=false").contains("Kvraft-Age-Ms: "));
+    for (query, key) in [("limit=1", "a"), ("after=a&stale", "b")] {
+        let answer = ask(&format!("GET /kv/?{query}"));
+        let body = answer.split_once("\r\n\r\n").unwrap().1;
+        assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["key"], key, "one line, and no chunks for HTTP/1.0");
+    }
+}
+
+#[test]
+fn http_at_another_port_is_told_the_right_one() {
+    let mut host = Host::start();
+    let mut stream = TcpStream::connect(host.server.listeners[0].address).unwrap();
+    stream.set_nonblocking(true).unwrap();
+    host.send(&mut stream, b"GET /kv/k HTTP/1.1\r\n\r\n");
+    let expected = format!("not for HTTP: use port {}\n", host.server.listeners[HTTP_LISTENER.0].address.port());
+    assert!(host.read_to_end(stream).ends_with(&expected));
 }
 
 #[test]
@@ -297,6 +349,8 @@ fn part() -> impl Strategy<Value = Vec<u8>> {
         "\n",
         ":",
         "Content-Length: 5\r\n",
+        "Transfer-Encoding: chunked\r\n",
+        "0\r\n",
         "Expect: 100-continue\r\n",
     ];
     prop_oneof![

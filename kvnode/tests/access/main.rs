@@ -1,6 +1,8 @@
 //! No reply tells a client what its roles do not allow, and no write of it changes more, whatever else happens meanwhile. One node, an admin, and a user
 //! whose roles come and go.
 
+mod isolation; // what one user can do to another
+
 use std::num::NonZeroU64;
 
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
@@ -17,10 +19,12 @@ const USER: ClientId = ClientId(2);
 const KEYS: [&[u8]; 6] = [b"a", b"ab", b"abc", b"b", b"ba", b"c"];
 const PREFIXES: [&[u8]; 5] = [b"", b"a", b"ab", b"b", b"c"];
 const ROLES: [Role; 3] = [Role::Read, Role::Write, Role::Admin];
+/// Stands for any key.
+const SOME_KEY: &[u8] = b"?";
 const TICK_US: u64 = 10_000;
 
 #[derive(Default)]
-struct Replies(Vec<(ClientId, u64, Reply)>);
+struct Replies(Vec<(ClientId, u64, Reply)>, Vec<kvnode::AuditRecord>);
 
 impl Outbox for Replies {
     fn send(&mut self, _: NodeId, _: &Message, _: &[u8]) {}
@@ -29,6 +33,9 @@ impl Outbox for Replies {
 
     fn flush(&mut self) {}
 
+    fn audited(&mut self, record: kvnode::AuditRecord) {
+        self.1.push(record);
+    }
     fn reply(&mut self, client: ClientId, request_id: u64, reply: &Reply) {
         self.0.push((client, request_id, reply.clone()));
     }
@@ -41,6 +48,8 @@ struct World {
     node: Node,
     now_us: u64,
     last_request: u64,
+    /// Records that are not written yet.
+    audited: Vec<kvnode::AuditRecord>,
     /// The roles of the user.
     grants: Vec<(Role, Vec<u8>)>,
     /// Requests of the user that are not answered yet.
@@ -71,13 +80,13 @@ impl World {
             election_ticks: 30,
             heartbeat_ticks: 5,
             tick_us: TICK_US,
-            max_data_bytes: None,
+            max_data_bytes: Some(64 << 20),
             max_log_bytes: MaxLogBytes::Never,
             max_log_entries: None,
-            bounds: Bounds { page_bytes_max: 30, ..Bounds::default() }, // a scan has several pages
+            bounds: Bounds { page_bytes_max: 30, sessions_max: 64, history_bytes_max: 1 << 20, ..Bounds::default() }, // a scan has several pages
         };
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
-        let mut world = World { node, now_us: 0, last_request: 0, grants: Vec::new(), asked: Vec::new(), scan: None };
+        let mut world = World { node, now_us: 0, last_request: 0, audited: Vec::new(), grants: Vec::new(), asked: Vec::new(), scan: None };
         world.node.identify(ADMIN, Credentials { token: Some(token), ..Credentials::default() }).expect("nobody is refused yet");
         world
             .node
@@ -105,15 +114,23 @@ impl World {
             self.now_us += TICK_US;
             self.node.tick(1, self.now_us);
             self.node.drive(&mut replies).expect("a disk without faults");
-            while self.node.has_work() {
+            loop {
+                self.node.end_turn(0, self.now_us);
+                if !self.node.has_work() {
+                    break;
+                }
                 self.node.drive(&mut replies).expect("a disk without faults");
             }
         }
+        self.audited.extend(replies.1);
         replies.0
     }
 
     fn write(&mut self, client: ClientId, op: &Op<'_>) -> Vec<(ClientId, u64, Reply)> {
-        let session = SessionId(u128::from(self.last_request) + 1);
+        self.write_in(SessionId(u128::from(self.last_request) + 1), client, op)
+    }
+
+    fn write_in(&mut self, session: SessionId, client: ClientId, op: &Op<'_>) -> Vec<(ClientId, u64, Reply)> {
         let call = CallId { session, birth_index: self.node.state().last_applied().index, seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
         wire::encode_write(&call, op, &mut command);
@@ -121,7 +138,7 @@ impl World {
     }
 
     fn may(&self, role: Role, key: &[u8]) -> bool {
-        self.grants.iter().any(|(granted, prefix)| role <= *granted && key.starts_with(prefix))
+        self.grants.iter().any(|(granted, prefix)| role <= *granted && (key.starts_with(prefix) || key == SOME_KEY))
     }
 
     /// The user asks, and all replies to it are checked.
@@ -147,7 +164,7 @@ impl World {
             }
             let is_allowed = needs.iter().all(|(role, key)| self.may(*role, key));
             let is_denied = matches!(reply, Reply::Refused { denied: true, .. });
-            assert_eq!(is_allowed, !is_denied, "{needs:?} with {:?}: {reply:?}", self.grants);
+            assert!(is_allowed != is_denied || *reply == Reply::ScanLost, "{needs:?} with {:?}: {reply:?}", self.grants);
             for key in shown(reply) {
                 assert!(self.may(Role::Read, &key), "{key:?} with {:?}: {reply:?}", self.grants);
             }
@@ -203,8 +220,8 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
         6 => ask(world, vec![read(prefix)], watch(Index(1), 0)),
         // It is answered later, perhaps with other roles.
         7 => ask(world, vec![read(prefix)], watch(world.node.state().last_applied().index, 50)),
-        8 => ask(world, vec![], Request::Locks { from: b"", after: Index(0) }),
-        9 => ask(world, vec![read(b"")], Request::Leases { after: 0 }),
+        8 => ask(world, vec![read(SOME_KEY)], Request::Locks { from: b"", after: Index(0) }),
+        9 => ask(world, vec![read(SOME_KEY)], Request::Leases { after: 0 }),
         10 => ask(world, vec![(Role::Admin, Vec::new())], Request::Users),
         11 => op(world, vec![write(key)], Op::Put { key, value: key }),
         12 => op(world, vec![write(key)], Op::Delete { key }),
@@ -227,13 +244,13 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
         24 if !prefix.is_empty() && !world.may(Role::Write, prefix) => {
             op(world, vec![write(prefix)], Op::Lock(LockOp::Cache { prefix, shared: true, ttl_ms: 60_000 }));
         }
-        20 if let Some(lease) = lease => op(world, vec![write(key)], Op::Lease(LeaseOp::Revoke { lease })),
+        20 if let Some(lease) = lease => op(world, vec![(Role::Admin, Vec::new())], Op::Lease(LeaseOp::Revoke { lease })),
         21 if let Some(lease) = lease => {
-            op(world, vec![write(key), write(other)], Op::PutLeased { key: other, expect: None, lease: lease.into(), value: other });
+            op(world, vec![(Role::Admin, Vec::new())], Op::PutLeased { key: other, expect: None, lease: lease.into(), value: other });
         }
         _ => {
             let lease = LeaseId(NonZeroU64::MAX);
-            op(world, vec![], Op::Lease(LeaseOp::Keep { lease }));
+            op(world, vec![(Role::Admin, Vec::new())], Op::Lease(LeaseOp::Keep { lease }));
         }
     }
 }
@@ -257,12 +274,13 @@ fn a_scan_goes_on_only_with_the_role_that_it_needs() {
     let mut world = World::new();
     let (name, role, prefix) = ("user", Role::Read, &b"a"[..]);
     world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix }));
+    world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix: b"c" }));
     let first = world.ask(USER, Request::Scan(Scan { stale: false, keys_only: false, from: prefix, to: Some(b"b"), limit: None }));
     let [(.., Reply::Page(page))] = &first[..] else { panic!("{first:?}") };
     assert!(!page.last, "there are more pages");
     world.write(ADMIN, &Op::User(UserOp::Revoke { name, role, prefix }));
     let next = world.ask(USER, Request::ScanNext { scan: page.scan });
-    assert!(matches!(next[..], [(.., Reply::Refused { denied: true, .. })]), "{next:?}");
+    assert!(matches!(next[..], [(.., Reply::ScanLost)]), "{next:?}");
 }
 
 #[test]

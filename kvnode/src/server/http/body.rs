@@ -1,0 +1,86 @@
+//! The body of a request, of a known length or in chunks (RFC 9112, sections 6 and 7.1).
+
+use httparse::{Status, parse_chunk_size};
+
+use super::refusal::too_long;
+use super::response::Response;
+use crate::server::limits::HTTP_BODY_LEN_MAX;
+
+/// The longest line with the size of a chunk, or with a trailer field.
+const LINE_LEN_MAX: usize = 1024;
+
+/// What comes next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Framing {
+    /// This many bytes, and then nothing.
+    Length(usize),
+    ChunkSize,
+    /// This many bytes, and the end of a line.
+    Chunk(usize),
+    /// Fields, which are ignored, up to an empty line.
+    Trailer,
+}
+
+impl Framing {
+    pub(crate) const END: Framing = Framing::Length(0);
+
+    /// Adds the content of `input` to `body`, and returns how many bytes were used. `Err`: the response.
+    pub(crate) fn read(&mut self, input: &[u8], body: &mut Vec<u8>) -> Result<usize, Response<'static>> {
+        let invalid = || Response::text("400 Bad Request", "the chunks of the body are invalid");
+        let mut rest = input;
+        while *self != Framing::END && !rest.is_empty() {
+            if let Framing::Length(left) | Framing::Chunk(left) = self
+                && *left > 0
+            {
+                let (content, later) = rest.split_at(rest.len().min(*left));
+                body.extend_from_slice(content);
+                (*left, rest) = (*left - content.len(), later);
+                continue;
+            }
+            let line = match rest.iter().take(LINE_LEN_MAX).position(|byte| *byte == b'\n') {
+                Some(end) => &rest[..=end],
+                None if rest.len() < LINE_LEN_MAX => break,
+                None => return Err(invalid()),
+            };
+            rest = &rest[line.len()..];
+            *self = match (*self, line) {
+                (Framing::Chunk(_), b"\r\n") => Framing::ChunkSize,
+                (Framing::Trailer, b"\r\n") => Framing::END,
+                (Framing::Trailer, [.., b'\r', _]) => Framing::Trailer,
+                (Framing::ChunkSize, [first, ..]) if first.is_ascii_hexdigit() => match parse_chunk_size(line) {
+                    Ok(Status::Complete((_, 0))) => Framing::Trailer,
+                    Ok(Status::Complete((_, len))) => {
+                        Framing::Chunk(usize::try_from(len).ok().filter(|len| *len <= HTTP_BODY_LEN_MAX - body.len()).ok_or_else(too_long)?)
+                    }
+                    _ => return Err(invalid()),
+                },
+                _ => return Err(invalid()),
+            };
+        }
+        Ok(input.len() - rest.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_are_read_wherever_the_input_is_cut() {
+        let input = b"2;a=b\r\nh\n\r\nA\r\n0123456789\r\n0\r\nField: x\r\n\r\nnext";
+        for cut in 0..input.len() {
+            let (mut framing, mut body) = (Framing::ChunkSize, Vec::new());
+            let mut used = framing.read(&input[..cut], &mut body).unwrap();
+            used += framing.read(&input[used..], &mut body).unwrap();
+            assert_eq!((framing, &body[..], &input[used..]), (Framing::END, &b"h\n0123456789"[..], &b"next"[..]), "{cut}");
+        }
+    }
+
+    #[test]
+    fn invalid_chunks_and_too_long_ones_are_refused() {
+        let long = "0".repeat(LINE_LEN_MAX);
+        for (input, status) in [("\r\n", "400"), ("1\n", "400"), ("1\r\nab\r\n", "400"), (&long, "400"), ("1\r\na\r\n100000\r\n", "413")] {
+            assert_eq!(&Framing::ChunkSize.read(input.as_bytes(), &mut Vec::new()).unwrap_err().status[..3], status, "{input:?}");
+        }
+    }
+}

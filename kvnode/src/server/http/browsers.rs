@@ -1,0 +1,50 @@
+//! Any web page can make a browser send requests to this port, with the browser's place in the network and its certificate. Such requests are refused before
+//! anything is looked up. Where a browser does not say what has caused a request, the header fields of the response keep it from the page.
+
+use std::net::Ipv4Addr;
+
+use super::head::Head;
+use super::response::Response;
+use crate::server::Server;
+use crate::settings::matches_any;
+
+impl Server {
+    /// The response, if a foreign page may have caused this request.
+    pub(super) fn refuse_web_page(&self, head: &Head<'_>, is_encrypted: bool) -> Option<Response<'static>> {
+        let is_member = |origin: &str| {
+            origin.split_once("://").is_some_and(|(_, page)| self.network.http_addrs.values().any(|address| address == page))
+        };
+        let is_foreign = match (head.path, head.origin, head.site) {
+            ("/", ..) => false, // a link may lead to the status page, which is the same everywhere
+            ("/metrics", Some(origin), _) => !is_member(origin),
+            (_, Some(_), _) => true,
+            (_, None, Some(site)) => !["none", "same-origin"].contains(&site),
+            ("/metrics" | "/members" | "/livez", None, None) => false, // the status page needs them, and their status is always the same
+            (_, None, None) => head.is_from_browser,
+        };
+        if is_foreign {
+            return Some(Response::text("403 Forbidden", "requests of web pages are refused"));
+        }
+        let host = name_in(head.host.unwrap_or_default());
+        let is_probe = ["/livez", "/readyz"].contains(&head.path);
+        (!is_encrypted && !is_probe && !self.is_known_host(host)).then(|| {
+            Response::text(
+                "403 Forbidden",
+                format!("this node does not have the name {host}: use an address, or start it with --http-hosts {host}"),
+            )
+        })
+    }
+
+    /// A page could point its own name at this node (DNS rebinding). With TLS the certificate prevents that.
+    fn is_known_host(&self, host: &str) -> bool {
+        let advertised = self.network.http_addrs.values().map(|address| name_in(address));
+        host.starts_with('[')
+            || host.parse::<Ipv4Addr>().is_ok()
+            || ["", "localhost"].into_iter().chain(advertised).any(|name| name.eq_ignore_ascii_case(host))
+            || matches_any(&self.http_hosts, host)
+    }
+}
+
+fn name_in(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(name, _)| name)
+}

@@ -1,0 +1,93 @@
+//! An index of the claims of caches. It finds those that a write must not ignore, with work that grows with the write and with the claims that are found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use raft::Index;
+use wire::{Condition, LeaseOp, LockOp, Op, prefixes_of};
+
+/// The tokens of the claims of one prefix. They are all shared, or there is only one.
+#[derive(Default)]
+struct Claims {
+    tokens: BTreeSet<Index>,
+    shared: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Caches {
+    by_prefix: BTreeMap<Box<[u8]>, Claims>,
+    prefixes: BTreeMap<Index, Box<[u8]>>,
+    /// How many each user has.
+    counts: BTreeMap<String, usize>,
+}
+
+impl Caches {
+    pub(super) fn insert(&mut self, prefix: &[u8], token: Index, shared: bool, user: &str) {
+        let claims = self.by_prefix.entry(prefix.into()).or_default();
+        claims.tokens.insert(token);
+        claims.shared = shared;
+        self.prefixes.insert(token, prefix.into());
+        *self.counts.entry(user.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn remove(&mut self, token: Index, user: &str) {
+        let Some(prefix) = self.prefixes.remove(&token) else { return };
+        if self.by_prefix.get_mut(&prefix).is_some_and(|claims| claims.tokens.remove(&token) && claims.tokens.is_empty()) {
+            self.by_prefix.remove(&prefix);
+        }
+        if let Some((user, count @ 2..)) = self.counts.remove_entry(user) {
+            self.counts.insert(user, count - 1);
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.prefixes.len()
+    }
+
+    pub(crate) fn count_of(&self, user: &str) -> usize {
+        self.counts.get(user).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn prefix(&self, token: Index) -> Option<&[u8]> {
+        self.prefixes.get(&token).map(|prefix| &**prefix)
+    }
+
+    /// The tokens of the claims that a write must not ignore, each once: those of the keys that it writes, except the ones that it checks. A cache, in turn,
+    /// conflicts with others if one of them is exclusive; and revoking the lease of a cache conflicts with its claim.
+    pub(crate) fn against(&self, op: &Op<'_>) -> Vec<Index> {
+        if self.prefixes.is_empty() {
+            return Vec::new();
+        }
+        let (mut found, mut checked) = (BTreeMap::new(), BTreeSet::new());
+        match op {
+            Op::DeletePrefix { prefix } => found.extend(self.overlapping(prefix)),
+            Op::Lock(LockOp::Cache { prefix, shared, .. }) => {
+                found.extend(self.overlapping(prefix).filter(|(_, claims)| !(*shared && claims.shared)))
+            }
+            Op::Lease(LeaseOp::Revoke { lease }) => {
+                return Vec::from_iter(Some(Index(lease.0.get())).filter(|token| self.prefixes.contains_key(token)));
+            }
+            Op::Transaction(transaction) => {
+                found.extend(transaction.writes().flat_map(|write| self.of_key(write.key())));
+                checked.extend(transaction.checks().filter_map(|check| match check.condition {
+                    Condition::Locked(token) if self.prefix(token) == Some(check.key) => Some(token),
+                    _ => None,
+                }));
+            }
+            op => found.extend(op.key().into_iter().flat_map(|key| self.of_key(key))),
+        }
+        found.values().flat_map(|claims| &claims.tokens).filter(|token| !checked.contains(*token)).copied().collect()
+    }
+
+    fn of_key<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
+        prefixes_of(key, |key| {
+            self.by_prefix.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|(prefix, claims)| (&**prefix, claims))
+        })
+    }
+
+    /// The claims of any key with this prefix.
+    fn overlapping<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
+        let later = self.by_prefix.range::<[u8], _>((Excluded(prefix), Unbounded)).map(|(prefix, claims)| (&**prefix, claims));
+        self.of_key(prefix).chain(later.take_while(move |(longer, _)| longer.starts_with(prefix)))
+    }
+}

@@ -1,0 +1,245 @@
+//! `USER` may write `a`, and tries to harm `OTHER`, who may write `a` and `b`.
+
+use wire::limits::{KEY_LEN_MAX, TOKENS_MAX, VALUE_LEN_MAX};
+use wire::{BusyReason, ClaimState, RejectedReason, TokenHash, UserError, WriteOutcome, Written};
+
+use super::*;
+
+const OTHER: ClientId = ClientId(3);
+const MINUTE: NewLease = NewLease::Ttl { ttl_ms: 60_000 };
+
+impl World {
+    fn of_two_users() -> World {
+        let mut world = World::new();
+        world.done(ADMIN, Op::User(UserOp::Add { name: "other" }));
+        for (name, prefix) in [("user", b"a"), ("other", b"a"), ("other", b"b")] {
+            world.done(ADMIN, Op::User(UserOp::Grant { name, role: Role::Write, prefix }));
+        }
+        world.connect(OTHER, "other");
+        world
+    }
+
+    fn connect(&mut self, client: ClientId, name: &str) {
+        self.node.identify(client, Credentials { certificate: Some(name.to_owned()), token: None, from: "10.0.0.7:9".to_owned() }).unwrap();
+    }
+
+    fn answer(&mut self, client: ClientId, op: Op<'_>) -> Reply {
+        only(self.write(client, &op))
+    }
+
+    #[track_caller]
+    fn done(&mut self, client: ClientId, op: Op<'_>) -> Written {
+        match self.answer(client, op) {
+            Reply::Written(written) => written,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn position(&self) -> Index {
+        self.node.state().last_applied().index
+    }
+}
+
+#[track_caller]
+fn only(mut replies: Vec<(ClientId, u64, Reply)>) -> Reply {
+    assert_eq!(replies.len(), 1, "{replies:?}");
+    replies.remove(0).2
+}
+
+fn is_denied(reply: &Reply) -> bool {
+    matches!(reply, Reply::Refused { denied: true, .. })
+}
+
+fn watch<'a>(from: &'a [u8], to: &'a [u8], since: Index, wait_ms: u32) -> Request<'a> {
+    Request::Watch(Watch { from, to: Some(to), since, keys_only: false, wait_ms })
+}
+
+const SCAN: Request<'static> = Request::Scan(Scan { stale: false, keys_only: false, from: b"a", to: Some(b"b"), limit: None });
+
+#[test]
+fn only_its_owner_and_an_admin_use_a_lease_or_a_claim() {
+    let mut world = World::of_two_users();
+    let lease = LeaseId::granted_at(world.done(OTHER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position);
+    let token = world.done(OTHER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE })).position;
+    let next = world.position().next();
+    for (lease, token) in [(lease, token), (LeaseId::granted_at(next), next)] {
+        let mut transaction = OwnedTransaction::default();
+        transaction.write(KeyWrite::PutLeased { key: b"a", lease: lease.into(), value: b"" });
+        for op in [
+            Op::Lease(LeaseOp::Keep { lease }),
+            Op::Lease(LeaseOp::Revoke { lease }),
+            Op::PutLeased { key: b"a", expect: None, lease: lease.into(), value: b"" },
+            Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: lease.into() }),
+            Op::Lock(LockOp::Release { name: b"a", token }),
+            Op::Transaction(transaction.borrow()),
+        ] {
+            assert!(is_denied(&world.answer(USER, op)), "{op:?}");
+        }
+    }
+    assert!(matches!(only(world.ask(USER, Request::Leases { after: 0 })), Reply::Leases { leases, .. } if leases.is_empty()));
+    let Reply::Locks { holders, .. } = only(world.ask(USER, Request::Locks { from: b"", after: Index(0) })) else { panic!() };
+    assert_eq!((&*holders[0].user, &*holders[0].host), ("other", "10.0.0.7"));
+    assert_eq!(world.done(OTHER, Op::Lease(LeaseOp::Keep { lease })).outcome, WriteOutcome::Done);
+    assert_eq!(world.done(ADMIN, Op::Lock(LockOp::Release { name: b"a", token })).outcome, WriteOutcome::Done);
+}
+
+#[test]
+fn only_its_owner_passes_or_gives_up_a_cache() {
+    let mut world = World::of_two_users();
+    let token = world.done(OTHER, Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 })).position;
+    let mut transaction = OwnedTransaction::default();
+    transaction.check(b"a", Condition::Locked(token));
+    transaction.write(KeyWrite::Delete { key: b"ab" });
+    assert!(is_denied(&world.answer(USER, Op::Transaction(transaction.borrow()))));
+    let state = only(world.ask(USER, Request::WaitLock { name: b"a", token, wait_ms: 0, unused: true }));
+    assert!(matches!(state, Reply::Claim { state: ClaimState::Held, .. }), "{state:?}");
+    assert_eq!(world.done(OTHER, Op::Transaction(transaction.borrow())).outcome, WriteOutcome::Committed);
+}
+
+#[test]
+fn a_user_neither_uses_nor_evicts_the_session_of_another() {
+    let mut world = World::of_two_users();
+    let (session, append) = (SessionId(u128::MAX), Op::Append { key: b"a", value: b"+" });
+    let first = only(world.write_in(session, OTHER, &append));
+    assert!(is_denied(&only(world.write_in(session, USER, &append))));
+    let (call, mut own) = (CallId { session: SessionId(0), birth_index: world.position(), seq: 1, first_unanswered: 1 }, Vec::new());
+    wire::encode_write(&call, &append, &mut own);
+    world.ask(USER, Request::Write { command: &own });
+    for _ in 0..200 {
+        world.done(USER, append);
+    }
+    assert_eq!(only(world.write_in(session, OTHER, &append)), first);
+    assert_eq!(only(world.ask(USER, Request::Write { command: &own })), Reply::SessionExpired, "its own were evicted");
+    assert!(matches!(only(world.ask(OTHER, Request::Write { command: &own })), Reply::Written(_)), "the horizon of others is as it was");
+}
+
+#[test]
+fn a_removed_user_loses_its_watches_and_scans_and_writes_nothing_but_its_lock_only_expires() {
+    let mut world = World::of_two_users();
+    let token = world.done(USER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE })).position;
+    world.ask(USER, SCAN);
+    assert_eq!((world.ask(USER, watch(b"a", b"b", token, 60_000)), world.node.open_scans()), (Vec::new(), 1));
+    let replies = world.write(ADMIN, &Op::User(UserOp::Remove { name: "user" }));
+    assert!(replies.iter().any(|(client, _, reply)| *client == USER && is_denied(reply)) && world.node.open_scans() == 0, "{replies:?}");
+    for op in [Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }), Op::Transaction(OwnedTransaction::default().borrow())] {
+        assert!(is_denied(&world.answer(USER, op)), "{op:?}");
+    }
+    assert!(is_denied(&only(world.ask(USER, Request::Locks { from: b"", after: Index(0) }))));
+    assert_eq!(world.node.state().claims().len(), 1);
+}
+
+#[test]
+fn a_user_gets_only_its_share_of_watches_and_scans() {
+    let (mut world, long) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
+    for request in [SCAN, watch(&long, &long, world.position(), 60_000)] {
+        let mut is_busy = |client, name| {
+            world.connect(ClientId(client), name);
+            matches!(world.ask(ClientId(client), request.clone())[..], [(.., Reply::Busy { .. })])
+        };
+        assert!((10..400).any(|client| is_busy(client, "user")));
+        assert!(!is_busy(OTHER.0, "other") && !is_busy(ADMIN.0, "admin"));
+    }
+}
+
+#[test]
+fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
+    let (mut world, value) = (World::of_two_users(), vec![0; VALUE_LEN_MAX]);
+    let fill = |world: &mut World, client: ClientId| {
+        for len in [VALUE_LEN_MAX, 20_000, 0] {
+            let mut puts = (0..1_000).map(|number| {
+                world.answer(client, Op::Put { key: format!("a{} {len} {number}", client.0).as_bytes(), value: &value[..len] })
+            });
+            assert!(puts.any(|reply| reply == Reply::Busy { reason: BusyReason::Full }) || len == 0);
+        }
+    };
+    fill(&mut world, USER);
+    world.done(OTHER, Op::Put { key: b"b", value: &value });
+    fill(&mut world, ADMIN);
+    world.done(ADMIN, Op::User(UserOp::Grant { name: "other", role: Role::Read, prefix: &value[..1_000] }));
+    world.done(ADMIN, Op::User(UserOp::Remove { name: "user" }));
+    world.done(ADMIN, Op::DeletePrefix { prefix: b"a" });
+}
+
+#[test]
+fn a_flood_of_changes_ends_no_watch_of_other_keys() {
+    let mut world = World::of_two_users();
+    let since = world.position();
+    world.done(ADMIN, Op::Put { key: b"c", value: b"new" });
+    let lease = LeaseId::granted_at(world.done(USER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position);
+    for len in KEY_LEN_MAX - 50..KEY_LEN_MAX {
+        world.done(USER, Op::PutLeased { key: &vec![b'a'; len], expect: None, lease: lease.into(), value: b"" });
+    }
+    world.done(USER, Op::Lease(LeaseOp::Revoke { lease }));
+    assert!(matches!(only(world.ask(ADMIN, watch(b"b", b"z", since, 0))), Reply::Changes { changes, .. } if changes.len() == 1));
+    assert!(matches!(only(world.ask(ADMIN, watch(b"", b"z", since, 0))), Reply::PositionGone { .. }), "nothing is skipped silently");
+}
+
+#[test]
+fn long_fields_and_requests_that_cause_much_work_are_rejected() {
+    let (mut world, long) = (World::of_two_users(), vec![b'a'; VALUE_LEN_MAX]);
+    for request in [
+        Request::Scan(Scan { stale: false, keys_only: false, from: b"a", to: Some(&long), limit: None }),
+        watch(&long, b"b", Index(0), 0),
+        Request::Locks { from: &long, after: Index(0) },
+        Request::WaitLock { name: &long, token: Index(1), wait_ms: 0, unused: false },
+    ] {
+        assert_eq!(only(world.ask(USER, request)), Reply::Rejected { reason: RejectedReason::KeyTooLong });
+    }
+    let mut transaction = OwnedTransaction::default();
+    for key in (1..=17).map(|len| &long[..len]) {
+        world.done(USER, Op::Put { key, value: &long });
+        transaction.write(KeyWrite::Incr { key, amount: 1 });
+    }
+    assert_eq!(world.answer(USER, Op::Transaction(transaction.borrow())), Reply::Rejected { reason: RejectedReason::TooLarge });
+}
+
+#[test]
+fn the_admin_of_a_prefix_cannot_fill_the_table_of_users() {
+    let (mut world, long) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
+    world.done(ADMIN, Op::User(UserOp::Grant { name: "user", role: Role::Admin, prefix: b"a" }));
+    let mut grant =
+        |client, len| world.done(client, Op::User(UserOp::Grant { name: "other", role: Role::Read, prefix: &long[..len] })).outcome;
+    assert!((1_000..1_050).any(|len| grant(USER, len) == WriteOutcome::UserUnchanged(UserError::TooMany)));
+    assert_eq!(grant(ADMIN, KEY_LEN_MAX), WriteOutcome::Done);
+}
+
+#[test]
+fn writes_are_busy_until_their_audit_records_have_room() {
+    let (mut world, key) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
+    world.node.keep_audit();
+    let done = (0..200).take_while(|_| world.answer(USER, Op::Delete { key: &key }) != Reply::Busy { reason: BusyReason::Audit }).count();
+    assert!(done < 200 && world.audited.len() == done, "{done}");
+    world.done(OTHER, Op::Delete { key: &key });
+    world.audited.clear();
+    world.done(USER, Op::Delete { key: &key });
+}
+
+#[test]
+fn a_repeated_call_forges_no_audit_record_and_denials_are_counted() {
+    let mut world = World::of_two_users();
+    world.node.keep_audit();
+    for key in [&b"a real"[..], b"a forged"] {
+        world.write_in(SessionId(0), USER, &Op::Put { key, value: b"" });
+    }
+    let keys: Vec<_> = world.audited.drain(..).filter_map(|mut record| record.operations.remove(0).key).collect();
+    assert_eq!(keys, [b"a real"]);
+    (0..1_000).for_each(|id| world.node.request(USER, id, Request::PinLevel { level: None }, world.now_us));
+    world.now_us += 1_000_000;
+    world.ask(ADMIN, Request::Status);
+    let (summary, single) = world.audited.split_last().unwrap();
+    assert_eq!((single.len(), summary.operations[0].what.as_deref(), summary.outcome), (50, Some("950"), "denied"));
+}
+
+#[test]
+fn tokens_overlap_until_the_older_ones_are_revoked() {
+    let mut world = World::new();
+    let add = |number: usize| Op::User(UserOp::AddToken { name: "admin", token: TokenHash([u8::try_from(number).unwrap(); 32]) });
+    let revoke = Op::User(UserOp::RevokeTokens { name: "admin" });
+    world.done(ADMIN, add(0));
+    assert!(matches!(world.answer(ADMIN, revoke), Reply::Refused { denied: false, .. }), "it may have lost the new one");
+    world.node.identify(OTHER, Credentials { token: Some(TokenHash([0; 32])), ..Credentials::default() }).unwrap();
+    world.done(OTHER, revoke);
+    assert!(is_denied(&world.answer(ADMIN, add(1))));
+    let refused = (1..20).find(|number| world.done(OTHER, add(*number)).outcome == WriteOutcome::UserUnchanged(UserError::TooManyTokens));
+    assert_eq!(refused, Some(TOKENS_MAX));
+}

@@ -1,0 +1,55 @@
+//! What a certificate says about its holder.
+
+use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
+
+use crate::refusal::Refusal;
+
+/// The organizational unit (OU) in the subject that marks the certificate of a node.
+pub const NODE_UNIT: &str = "kvraft node";
+
+/// A parsed certificate.
+pub struct Certificate<'a>(pub(crate) X509Certificate<'a>);
+
+impl<'a> Certificate<'a> {
+    /// `None`: these bytes are no certificate in DER.
+    pub fn parse(der: &'a [u8]) -> Option<Certificate<'a>> {
+        X509Certificate::from_der(der).ok().map(|(_, parsed)| Certificate(parsed))
+    }
+
+    /// The user that it names: its common name, or without one its first DNS name or URI. Several common names are an error.
+    pub fn user(&self) -> Result<Option<&str>, Refusal> {
+        let mut names = self.0.subject().iter_common_name();
+        match (names.next(), names.next()) {
+            (Some(name), None) => Ok(name.as_str().ok()),
+            (Some(_), Some(_)) => {
+                Err(Refusal("its certificate has several common names: issue one with only the name of the user".to_owned()))
+            }
+            (None, _) => Ok(self.alternative_names().next()),
+        }
+    }
+
+    pub(crate) fn alternative_names(&self) -> impl Iterator<Item = &str> {
+        let names = self.0.subject_alternative_name().into_iter().flatten().flat_map(|names| &names.value.general_names);
+        names.filter_map(|name| if let GeneralName::DNSName(name) | GeneralName::URI(name) = name { Some(*name) } else { None })
+    }
+
+    /// Whether its subject has [`NODE_UNIT`].
+    pub fn is_marked_as_node(&self) -> bool {
+        self.0.subject().iter_organizational_unit().any(|unit| unit.as_str() == Ok(NODE_UNIT))
+    }
+
+    /// Whether a server may use it.
+    pub fn is_for_servers(&self) -> bool {
+        self.0.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
+    }
+
+    /// Its `SubjectPublicKeyInfo`, in DER.
+    pub fn public_key(&self) -> &[u8] {
+        self.0.public_key().raw
+    }
+
+    /// Whether it names `ca` as its issuer. The signature is not checked.
+    pub fn names_issuer(&self, ca: &Certificate<'_>) -> bool {
+        self.0.issuer().as_raw() == ca.0.subject().as_raw()
+    }
+}
