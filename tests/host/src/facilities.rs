@@ -7,11 +7,15 @@ use std::sync::Mutex;
 use crate::succeeds;
 
 /// Each program that a probe needs, and its Debian package.
-const PACKAGES: [(&str, &str); 10] = [
+const PACKAGES: [(&str, &str); 14] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
+    ("haproxy", "haproxy"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
+    ("nginx", "nginx-light"),
+    ("node", "nodejs"),
+    ("openssl", "openssl"),
     ("prometheus", "prometheus"),
     ("script", "bsdutils"),
     ("setpriv", "util-linux"),
@@ -22,7 +26,8 @@ const PACKAGES: [(&str, &str); 10] = [
 
 /// The packages that tests need and that are not installed.
 pub fn missing_packages() -> BTreeSet<&'static str> {
-    PACKAGES.into_iter().filter(|(program, _)| !succeeds(&format!("command -v {program}"))).map(|(_, package)| package).collect()
+    let programs = PACKAGES.into_iter().filter(|(program, _)| !succeeds(&format!("command -v {program}"))).map(|(_, package)| package);
+    programs.chain((!succeeds(REQUESTS)).then_some("python3-requests")).collect()
 }
 
 /// What `facility` needs, if it does not work here. A process tries each facility once.
@@ -41,6 +46,10 @@ fn probe(facility: &str) -> Option<&'static str> {
         "mount" => ("root, util-linux and mount namespaces", succeeds("unshare --mount mount -t tmpfs probe /mnt")),
         "netns" => ("root, iproute2 and network namespaces", succeeds("unshare --net ip link set lo up")),
         "prometheus" => ("prometheus and curl", succeeds("prometheus --version; curl --version")),
+        "openssl" => ("openssl", succeeds("openssl version")),
+        "proxies" => {
+            ("nginx, haproxy, Node 18 and Python's requests", succeeds(&format!("nginx -v; haproxy -v; node -e fetch; {REQUESTS}")))
+        }
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
         "systemd" => ("root, systemd, dpkg, iproute2, overlayfs and writable control groups", succeeds(SYSTEMD)),
         "systemd-analyze" => ("systemd", succeeds("systemd-analyze --version")),
@@ -51,6 +60,8 @@ fn probe(facility: &str) -> Option<&'static str> {
     };
     (!works).then_some(need)
 }
+
+const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 
 /// With seccomp, a strict container or Yama, strace fails only when it attaches to a process that is not its child.
 const PTRACE: &str = "strace -o /dev/null -p $$ &

@@ -10,6 +10,7 @@ mod backups; // `kvcli backup`, and a new cluster from it
 mod bad_input; // invalid input is reported, and nothing is lost
 mod bench; // `kvcli bench`, also during a failover
 mod caches; // reads from the memory of clients
+mod certificates;
 mod command_line; // wrong command lines
 mod data_directory; // the lock and the identity of a data directory
 mod debian_package; // nodes as services of systemd
@@ -39,6 +40,7 @@ mod many_keys; // load, dump, scan and cas while nodes are killed
 mod members; // members are added, removed and replaced
 mod monitoring; // a real Prometheus with the rules that are shipped
 mod paused; // a leader that was paused returns no stale value
+mod proxies;
 mod quorum; // without a majority no write is acknowledged; a wiped disk is refused
 mod random_kills; // random kills and pauses under load
 mod readme; // the commands of the README
