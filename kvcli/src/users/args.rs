@@ -83,5 +83,9 @@ fn parse_prefix(prefix: OsString) -> Result<OsString, String> {
 /// Certificates of other tools may name a user by a DNS name, a mail address or a URI.
 fn parse_name(name: &str) -> Result<String, String> {
     let is_valid = (1..=NAME_LEN_MAX).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@:/".contains(c));
-    if is_valid { Ok(name.to_owned()) } else { Err(format!("a name has 1 to {NAME_LEN_MAX} letters, digits and characters of -_.@:/")) }
+    if is_valid {
+        Ok(name.to_owned())
+    } else {
+        Err(format!("{name:?} is not a valid name, which has 1 to {NAME_LEN_MAX} letters, digits and characters of -_.@:/"))
+    }
 }

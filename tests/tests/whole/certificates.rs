@@ -144,7 +144,7 @@ fn unauthenticated_connections_take_little_memory_and_are_closed() {
     let mut secure = Secure::prepare(1);
     secure.cluster.serve_http();
     secure.start();
-    let (address, peak_kib) = (secure.cluster.http_addr(0), || process::memory_kib(secure.cluster.pid(0), "VmHWM"));
+    let (address, peak_kib) = (secure.cluster.http_addr(0), || process::memory_kib(secure.cluster.pid(0), "VmHWM:"));
     let before_kib = peak_kib();
     let mut upload = secure.dial(None, &address);
     upload.write_all(b"PUT /kv/a HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n").expect("it is connected");

@@ -101,7 +101,7 @@ fn the_commands_for_operators_work_on_the_installed_package() {
     // In one shell, as an operator would. `apt` asks nothing, because it has no terminal.
     let commands = operate_md()[2..].concat();
     let text = machine.run(&format!("unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1", commands.replace('\'', r"'\''")));
-    for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "level 3 ", "exit code 5"] {
+    for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "level 4 ", "exit code 5"] {
         assert!(text.contains(words), "no {words:?} in\n{text}");
     }
 }

@@ -24,7 +24,7 @@ fn levels(cluster: &Cluster) -> (Value, Value) {
     (level["level"].take(), level["supported"].take())
 }
 
-/// Asks the leader for an operation that needs level 4, and that this program does not know.
+/// Asks the leader for an operation that needs level 5, and that this program does not know.
 fn touch(cluster: &Cluster, seq: u64) -> Reply {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[cluster.leader()].client_addr);
     let call = CallId { session: SessionId(7), birth_index: welcome.applied_index, seq, first_unanswered: seq };
@@ -43,18 +43,18 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     let (old, new) = (programs::kvnode(), programs::kvnode_next());
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 3);
+    wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 4);
     cluster.kvcli(["cluster", "pin-level", "9"]).expect_code(1).expect_says(&["there is no level 9 yet"]);
-    cluster.kvcli(["cluster", "pin-level", "3"]).expect_code(0);
+    cluster.kvcli(["cluster", "pin-level", "4"]).expect_code(0);
     let load = start_load(&cluster, None);
     restart_with(&mut cluster, 0..3, &new);
-    assert_eq!(levels(&cluster), (3.into(), 4.into()));
+    assert_eq!(levels(&cluster), (4.into(), 5.into()));
     assert_eq!(touch(&cluster, 1), Reply::Rejected { reason: RejectedReason::Level });
     restart_with(&mut cluster, 0..2, &old);
-    assert_eq!(levels(&cluster), (3.into(), 3.into()));
+    assert_eq!(levels(&cluster), (4.into(), 4.into()));
     restart_with(&mut cluster, 0..2, &new);
     cluster.kvcli(["cluster", "pin-level", "none"]).expect_code(0);
-    wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == 4);
+    wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == 5);
     load.finish_without_errors(&cluster.endpoints());
 
     assert!(matches!(touch(&cluster, 2), Reply::Written(written) if written.outcome == WriteOutcome::Done && written.version == 2));
@@ -64,10 +64,10 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     cluster.nodes[0].kvnode.clone_from(&old);
     cluster.start_node(0);
     assert_eq!(cluster.wait_end(0).code(), Some(78));
-    assert!(cluster.log(0).contains("level 4"), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("level 5"), "{}", cluster.log(0));
     // So is it for a new member.
     let old_member = crate::members::join(&mut cluster, &["add"], "n4");
-    wait_until("the old program is refused", WAIT_MAX, || cluster.log(old_member).contains("supports up to 3: install version"));
+    wait_until("the old program is refused", WAIT_MAX, || cluster.log(old_member).contains("supports up to 4: install version"));
     cluster.kill(old_member);
     cluster.nodes.truncate(old_member);
     cluster.nodes[0].kvnode.clone_from(&new);
