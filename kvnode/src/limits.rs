@@ -123,6 +123,10 @@ impl Default for Bounds {
 /// Bytes of old values that a stalled scan may keep. All scans together may keep this much more than the size of the data.
 pub const VIEW_BYTES_MAX: usize = 64 << 20;
 
+/// A write saves its old value once for each scan that needs it. So that many scans cannot multiply that work, those of a user after the first
+/// `CLIENT_SCANS_MAX` are dropped if they need more old values than this between two pages.
+pub(crate) const EXTRA_SAVES_MAX: usize = 1_024;
+
 /// Newer keys that one slice of a view may skip, at some 50 ns each.
 pub const VIEW_STEPS_MAX: usize = 16_384;
 

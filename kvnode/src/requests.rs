@@ -345,7 +345,7 @@ impl Node {
             // This node is behind, or there is no such position or role. It knows once it has applied everything that is committed now.
             return self.read(request, ReadQuery::Changes(range, since));
         }
-        let concerns = |change: &ChangeRef<'_>| self.concerns(request.account(), &range, change);
+        let concerns = self.concerns(request.account(), &range, since);
         let is_changed = match self.state.keyspace.history.after(since, concerns) {
             // If it has looked at too many changes of other keys, the reply tells the client where to continue.
             Ok(mut changes) => changes.by_ref().take(HISTORY_STEPS_MAX).any(|change| concerns(&change)) || changes.next().is_some(),
@@ -467,10 +467,13 @@ impl Node {
         None
     }
 
-    /// Whether the change may be one of these keys. A watch may look at many others, so that counts as work.
-    fn concerns(&self, account: &Rc<Account>, range: &Range, change: &ChangeRef<'_>) -> bool {
-        self.requests.shares.charge(account, STEP_WORK + range.from.len().min(change.key.len()) / STEP_WORK);
-        range.concerns(change)
+    /// Tells whether a change after `since` may be one of these keys. A watch may look at many others, so that counts as work.
+    fn concerns(&self, account: &Rc<Account>, range: &Range, since: Index) -> impl Fn(&ChangeRef<'_>) -> bool + Copy {
+        let len_min = self.state.keyspace.history.prefix_len_min(&range.from, range.to.as_deref(), since);
+        move |change| {
+            self.requests.shares.charge(account, STEP_WORK + range.from.len().min(change.key.len()) / STEP_WORK);
+            len_min <= change.key.len() && range.concerns(change)
+        }
     }
 
     fn changes(&self, account: &Rc<Account>, range: &Range, since: Index) -> Reply {
@@ -478,7 +481,7 @@ impl Node {
         if applied < since {
             return Reply::Rejected { reason: RejectedReason::NoSuchPosition };
         }
-        match self.state.keyspace.history.read(since, applied, bytes_max, range.keys_only, |change| self.concerns(account, range, change)) {
+        match self.state.keyspace.history.read(since, applied, bytes_max, range.keys_only, self.concerns(account, range, since)) {
             // Without a leader, or if it waits for a snapshot or for disk space, this node hears of no changes. Another may.
             Ok((_, changes)) if changes.is_empty() && self.is_behind() => self.not_leader(),
             Ok((position, changes)) => Reply::Changes { position, changes },

@@ -376,6 +376,7 @@ impl Server {
         let mut bytes = 0;
         let Some(connection) = network.get_mut(key) else { return Ok(ReadStatus::Drained) };
         match &mut connection.state {
+            _ if connection.token_check == connection::TokenCheck::CatchingUp => Ok(ReadStatus::Drained),
             ConnectionState::Handshaking { .. } => self.read_hello(key, now),
             // Read as little as possible: the data is dropped.
             ConnectionState::Closing { .. } => connection.drop_input(),

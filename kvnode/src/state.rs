@@ -121,7 +121,7 @@ impl State {
     /// With these limits. The history of its keys begins here.
     pub(crate) fn bounded(self, bounds: Bounds) -> State {
         let mut keyspace = self.keyspace.bounded(self.position.last.index, bounds);
-        keyspace.history.divide(self.users.grants());
+        keyspace.history.divide(self.position.last.index, self.users.grants());
         State { keyspace, sessions: self.sessions.bounded(bounds), deleted_keys_max: bounds.deleted_keys_max, ..self }
     }
 
@@ -218,7 +218,7 @@ impl State {
                 }
                 Op::User(op) => {
                     let outcome = self.users.apply(author.user, op);
-                    self.keyspace.history.divide(self.users.grants());
+                    self.keyspace.history.divide(index, self.users.grants());
                     Some(without_version(outcome))
                 }
                 op => Some(self.keyspace.apply(index, time_ms, op)),

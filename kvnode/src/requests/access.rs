@@ -21,6 +21,9 @@ const KEY_SHOWN_MAX: usize = 100;
 /// The lowest level of the cluster that supports users.
 const ADMIN_LEVEL: u16 = 2;
 
+/// The account of clients with a name that is not, or no longer, that of a user. Health probes have no name, and so another account.
+const FORMER_USERS: &str = " ";
+
 /// Stands in for a client that is not a user: it has no roles.
 static NOBODY: User = User { name: String::new(), tokens: Vec::new(), grants: Vec::new() };
 
@@ -189,6 +192,11 @@ impl Node {
         Ok(())
     }
 
+    /// Whether this token may be too new for this node. After a linearizable read it would know.
+    pub(crate) fn may_lack_token(&self, token: &wire::AccessToken) -> bool {
+        self.is_restricted() && !self.replica.raft.own_term_committed() && self.state.users.with_token(&token.hash()).is_none()
+    }
+
     /// The name that these credentials prove. There may be no such user.
     pub(super) fn name_in(&self, credentials: &Credentials) -> Option<String> {
         match &credentials.token {
@@ -212,7 +220,8 @@ impl Node {
             return Rc::clone(&self.requests.shares.common);
         }
         let user = self.state.users.with_credentials(&caller.credentials).unwrap_or(&NOBODY);
-        self.requests.shares.account(&user.name, is_admin(user))
+        let name = if user.name.is_empty() && caller.name.is_some() { FORMER_USERS } else { &user.name };
+        self.requests.shares.account(name, is_admin(user))
     }
 
     pub(super) fn caller(&self, client: ClientId) -> Rc<Caller> {
@@ -309,7 +318,7 @@ impl Node {
         }
         let watches = self.requests.watches.unchanged_where(|request, wanted| !self.allows(&request.caller, &wanted.request()));
         self.requests.watches.wake(watches);
-        self.requests.shares.retain(|name| self.state.users.get(name).is_some());
+        self.requests.shares.retain(|name| ["", FORMER_USERS].contains(&name) || self.state.users.get(name).is_some());
     }
 
     /// Whether this is a new member that has not applied the entry that added it. Its state may be older than the first admin.

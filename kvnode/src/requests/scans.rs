@@ -61,7 +61,9 @@ impl Scans {
         clock: &ClusterClock,
     ) -> Reply {
         let id = keyspace.open_view(position, &range.from, range.to.as_deref());
-        keyspace.set_view_owner(id, request.account().id);
+        if request.account().is_limited() {
+            keyspace.set_view_owner(id, request.account().id);
+        }
         let (client, caller, place) = (request.client, Rc::clone(&request.caller), request.account().hold(Resource::Scans, 1));
         if !range.keys_only {
             keyspace.check_view(id, range.from.is_empty() && range.to.is_none() && range.limit.is_none());

@@ -74,7 +74,7 @@ pub(crate) fn is_within_share(own: u64, total: u64, max: u64) -> bool {
     own + total < max - max / 8
 }
 
-/// What one user holds and has done. All clients that are not users have one account together.
+/// What one user holds and has done.
 #[derive(Default)]
 pub(crate) struct Account {
     /// 0 for the account of a cluster without users.
@@ -199,7 +199,7 @@ impl Shares {
 
     /// Forgets removed users. What they hold still counts.
     pub(crate) fn retain(&mut self, is_user: impl Fn(&str) -> bool) {
-        self.by_name.retain(|name, _| name.is_empty() || is_user(name));
+        self.by_name.retain(|name, _| is_user(name));
     }
 
     /// Counts work that a user has caused.

@@ -57,6 +57,14 @@ pub(crate) enum ConnectionState {
     },
 }
 
+/// A follower catches up with the leader before it refuses a token. Meanwhile the connection is not read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TokenCheck {
+    None,
+    CatchingUp,
+    CaughtUp,
+}
+
 /// Flow control of one client.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -148,6 +156,9 @@ pub(crate) struct Connection {
     pub(crate) greeting_slot: Option<GreetingSlot>,
     /// Its memory until then, as counted in the total of `Network`.
     pub(crate) unauthenticated_bytes: usize,
+    pub(crate) token_check: TokenCheck,
+    /// A greeting that waits for that check.
+    pub(crate) hello: Option<Box<wire::Hello>>,
     /// Is in the queue of connections to read.
     pub(crate) queued: bool,
     /// Has output that was not handed to the kernel yet.
@@ -249,7 +260,18 @@ impl Connection {
         if let ConnectionState::Dialled { purpose, .. } = state {
             stream.size_for(purpose);
         }
-        Connection { stream, remote, accepted_by, state, greeting_slot: None, unauthenticated_bytes: 0, queued: false, unsent: false }
+        Connection {
+            stream,
+            remote,
+            accepted_by,
+            state,
+            greeting_slot: None,
+            token_check: TokenCheck::None,
+            hello: None,
+            unauthenticated_bytes: 0,
+            queued: false,
+            unsent: false,
+        }
     }
 
     /// Its priority: connections that we dialled are served like those accepted from peers.

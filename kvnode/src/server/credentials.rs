@@ -1,13 +1,31 @@
 //! Client authentication, by certificate or by token. A token is accepted only with TLS or from this machine.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use mio::net::TcpStream;
 use tls::Socket;
 use wire::limits::NAME_LEN_MAX;
-use wire::{AccessToken, Credentials, Refused, RefusedReason};
+use wire::{AccessToken, Credentials, Refused, RefusedReason, Request};
 
+use super::Server;
+use super::connection::{ConnectionKey, TokenCheck};
 use super::error_limits::ErrorLimits;
+use super::network::client_id;
+
+impl Server {
+    /// Whether the token must be checked again later. Then the connection is queued when this node has caught up.
+    pub(super) fn catches_up_for(&mut self, key: ConnectionKey, token: Option<&AccessToken>, now: Instant) -> bool {
+        let Some(connection) = self.network.get_mut(key) else { return false };
+        let is_first_check = std::mem::replace(&mut connection.token_check, TokenCheck::None) == TokenCheck::None;
+        let waits = is_first_check && token.is_some_and(|token| self.node.may_lack_token(token));
+        if waits {
+            connection.token_check = TokenCheck::CatchingUp;
+            self.node.request(client_id(key), 0, Request::WhoAmI, self.clock.micros(now));
+        }
+        waits
+    }
+}
 
 impl ErrorLimits {
     /// Passes the credentials of a client to `identify`. `takes_tokens`: there are users. Otherwise any token would do, so with TLS a token is not enough. The

@@ -38,11 +38,15 @@ impl Server {
     pub(super) fn read_hello(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
         let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
         let Some(kind) = connection.accepted_by else { return Ok(ReadStatus::Drained) };
-        let mut hello = None;
-        let status = connection.read(&mut 0, |frame, _, _, _| {
-            hello = Some(wire::decode_hello(frame).map_err(|error| CloseReason::Refuse(Refused::unreadable(&error)))?);
-            Ok(ControlFlow::Break(()))
-        });
+        let mut hello = connection.hello.take().map(|hello| *hello);
+        let status = if hello.is_some() {
+            Ok(ReadStatus::More)
+        } else {
+            connection.read(&mut 0, |frame, _, _, _| {
+                hello = Some(wire::decode_hello(frame).map_err(|error| CloseReason::Refuse(Refused::unreadable(&error)))?);
+                Ok(ControlFlow::Break(()))
+            })
+        };
         if status.is_err() && is_http(connection.stream.input.pending()) {
             let elsewhere = self
                 .listeners
@@ -60,6 +64,12 @@ impl Server {
             return Ok(ReadStatus::More);
         }
         let status = status?;
+        let waits = matches!(&hello, Some(Hello::Client { token, .. }) if kind == ListenerKind::Client && self.catches_up_for(key, token.as_ref(), now));
+        let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
+        if waits {
+            connection.hello = hello.map(Box::new);
+            return Ok(ReadStatus::Drained);
+        }
         let has_tls = connection.stream.socket.is_encrypted();
         match (hello, kind) {
             (None, _) => return Ok(status),

@@ -20,7 +20,7 @@ use raft::Index;
 use wire::{AccessToken, CallId, Refused, RefusedReason, SessionId};
 
 use super::Server;
-use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
+use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ReadStatus, TokenCheck};
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
 use crate::requests::shares::{REQUEST_WORK, Resource};
@@ -75,6 +75,9 @@ impl Server {
         let (task, connection) = loop {
             let task = self.read_head(key, now).or_else(|| self.read_body(key));
             let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
+            if connection.token_check == TokenCheck::CatchingUp {
+                return Ok(ReadStatus::Drained);
+            }
             if task.is_some() || !connection.stream.readable || taken >= TURN_CONNECTION_BYTES_MAX {
                 break (task, connection);
             }
@@ -114,21 +117,19 @@ impl Server {
         let mut task = refusal.map_or_else(|| task(&head, self.node.state().last_applied().index), Task::Respond);
         let (mut exchange, token) = (Exchange::of(&head, stream.received), head.token.map(|token| AccessToken(token.to_owned())));
         let Head { len, body, awaits_continue, .. } = head;
+        if self.catches_up_for(key, token.as_ref(), now) {
+            return None;
+        }
         if !matches!(task, Task::Respond(_) | Task::Ask(HttpRequestKind::IsReady))
             && let Err(response) = self.authenticate(key, token.as_ref(), matches!(task, Task::Write(_)), now)
         {
             task = Task::Respond(response);
         }
-        let Connection { stream, remote, greeting_slot, .. } = self.network.get_mut(key)?;
+        let Connection { stream, greeting_slot, .. } = self.network.get_mut(key)?;
         stream.input.consume(len);
         greeting_slot.take_if(|_| stream.socket.certificate().is_some());
-        // An unauthenticated client gets one response. Unless it has tried a token, its handshake counts as a failed greeting.
-        if greeting_slot.is_some() && stream.socket.is_encrypted() {
-            exchange.closes = true;
-            if token.is_none() {
-                self.error_limits.greetings[ListenerKind::Client as usize].add(remote.ip(), now);
-            }
-        }
+        // An unauthenticated client gets one response. That does not count against its address, which may be that of a proxy.
+        exchange.closes |= greeting_slot.is_some() && stream.socket.is_encrypted();
         let (current, output) = self.network.exchange(key)?;
         *current = exchange;
         let Task::Write(write) = task else {

@@ -18,7 +18,7 @@ use crate::apply_trace::ApplyTrace;
 use crate::audit_log::AuditLog;
 use crate::requests::shares::{Account, Resource};
 
-use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind};
+use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, TokenCheck};
 use super::http::exchange::Exchange;
 use super::limits::{
     CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, LINK_OUTPUT_BYTES_MAX, clients_input_bytes_max, clients_output_bytes_max,
@@ -469,6 +469,10 @@ impl Outbox for Network {
     fn reply(&mut self, client: ClientId, request_id: u64, reply: &Reply) {
         let key = KeyData::from_ffi(client.0).into();
         let Some(connection) = self.connections.get_mut(key) else { return };
+        if connection.token_check == TokenCheck::CatchingUp {
+            connection.token_check = TokenCheck::CaughtUp;
+            return self.queue(key);
+        }
         let ConnectionState::Client(client) = &mut connection.state else { return };
         let output = connection.stream.output.buffer();
         match &mut client.http {

@@ -1,5 +1,6 @@
 //! An index of the claims of caches. It finds those that a write must not ignore, with work that grows with the write and with the claims that are found.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
@@ -68,7 +69,11 @@ impl Caches {
                 return Vec::from_iter(Some(Index(lease.0.get())).filter(|token| self.prefixes.contains_key(token)));
             }
             Op::Transaction(transaction) => {
-                found.extend(transaction.writes().flat_map(|write| self.of_key(write.key())));
+                // Keys with a common prefix share the search from there on.
+                let searched = RefCell::new(BTreeSet::new());
+                for key in transaction.writes().map(|write| write.key()) {
+                    found.extend(prefixes_of(key, |start| searched.borrow_mut().insert(&key[..start.len()]).then(|| self.floor(start))?));
+                }
                 checked.extend(transaction.checks().filter_map(|check| match check.condition {
                     Condition::Locked(token) if self.prefix(token) == Some(check.key) => Some(token),
                     _ => None,
@@ -79,10 +84,12 @@ impl Caches {
         found.values().flat_map(|claims| &claims.tokens).filter(|token| !checked.contains(*token)).copied().collect()
     }
 
+    fn floor(&self, key: &[u8]) -> Option<(&[u8], &Claims)> {
+        self.by_prefix.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|(prefix, claims)| (&**prefix, claims))
+    }
+
     fn of_key<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
-        prefixes_of(key, |key| {
-            self.by_prefix.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|(prefix, claims)| (&**prefix, claims))
-        })
+        prefixes_of(key, |start| self.floor(start))
     }
 
     /// The claims of any key with this prefix.

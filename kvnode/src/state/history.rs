@@ -4,21 +4,23 @@
 //! The keys are divided into parts by the prefixes that users may write, and the largest part gives way. So a user who changes many keys pushes out only the
 //! changes under its own prefix.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 
 use itertools::Itertools;
 use raft::Index;
 use wire::limits::CHANGES_LEN_MAX;
-use wire::{ChangeKind, Grant, Role, prefixes_of};
+use wire::{ChangeKind, Grant, Role, prefix_end, prefixes_of};
 
 use crate::limits::{CHUNK_CHANGES_MAX, CHUNK_DATA_BYTES, FORMER_HISTORY_PARTS_MAX, HISTORY_BYTES_MAX, HISTORY_STEPS_MAX};
 
 pub(crate) struct History {
     /// By prefix. A key belongs to the longest one that is granted. The empty prefix is always there.
     parts: BTreeMap<Box<[u8]>, Part>,
-    /// The other prefixes that are granted now. A part outlives its grant.
-    granted: BTreeSet<Box<[u8]>>,
+    /// The other prefixes that are granted now, and since which position. A part outlives its grant.
+    granted: BTreeMap<Box<[u8]>, Index>,
+    /// All memory that was ever added. It measures the age of chunks.
+    added_bytes: usize,
     /// Memory of all parts.
     bytes: usize,
     bytes_max: usize,
@@ -37,6 +39,8 @@ struct Part {
 }
 
 struct Chunk {
+    /// `History::added_bytes` at its last change.
+    written_at: usize,
     /// In the order of the log.
     changes: Vec<Change>,
     /// Keys and values, one after the other.
@@ -81,14 +85,16 @@ impl History {
     /// Begins after this position.
     pub(crate) fn new(oldest: Index, bytes_max: usize) -> History {
         let all = Part { complete_after: oldest, ..Part::default() };
-        History { parts: BTreeMap::from([(Box::default(), all)]), granted: BTreeSet::new(), bytes: 0, bytes_max }
+        History { parts: BTreeMap::from([(Box::default(), all)]), granted: BTreeMap::new(), added_bytes: 0, bytes: 0, bytes_max }
     }
 
-    /// These are the roles of all users now.
-    pub(crate) fn divide<'a>(&mut self, grants: impl Iterator<Item = &'a Grant>) {
-        self.granted =
-            grants.filter(|grant| Role::Write <= grant.role && !grant.prefix.is_empty()).map(|grant| grant.prefix[..].into()).collect();
-        let former = self.parts.iter().skip(1).filter(|(prefix, _)| !self.granted.contains(*prefix));
+    /// These are the roles of all users after this position.
+    pub(crate) fn divide<'a>(&mut self, position: Index, grants: impl Iterator<Item = &'a Grant>) {
+        self.granted = grants
+            .filter(|grant| Role::Write <= grant.role && !grant.prefix.is_empty())
+            .map(|grant| (grant.prefix[..].into(), *self.granted.get(&grant.prefix[..]).unwrap_or(&position)))
+            .collect();
+        let former = self.parts.iter().skip(1).filter(|(prefix, _)| !self.granted.contains_key(*prefix));
         let newest_first = former.map(|(prefix, part)| (part.last.0, prefix.clone())).sorted().rev();
         for (last, prefix) in newest_first.skip(FORMER_HISTORY_PARTS_MAX) {
             self.bytes -= self.parts.remove(&prefix).map_or(0, |part| part.bytes);
@@ -104,15 +110,26 @@ impl History {
             Some(part) => part,
             None => self.parts.entry(prefix.into()).or_default(),
         };
-        self.bytes -= part.bytes;
+        let before = part.bytes;
         // With a low limit, as in simulations, chunks are smaller.
         part.push(ChangeRef { position, kind: Some(kind), key, version, value, leased }, CHUNK_DATA_BYTES.min(self.bytes_max / 8));
-        self.bytes += part.bytes;
+        self.bytes = self.bytes + part.bytes - before;
+        self.added_bytes += part.bytes.saturating_sub(before);
+        part.chunks.back_mut().into_iter().for_each(|newest| newest.written_at = self.added_bytes);
         let newest_bytes = part.chunks.back().map_or(0, Chunk::bytes);
         while self.bytes.saturating_sub(newest_bytes) > self.bytes_max {
-            let largest = self.parts.values_mut().max_by_key(|part| part.bytes).expect("there are parts");
+            // The newer half is spared, however many parts there are: watches may not have seen it yet.
+            let is_old = |chunk: &Chunk| self.added_bytes - chunk.written_at >= self.bytes_max / 2;
+            let largest =
+                self.parts.values_mut().max_by_key(|part| (part.chunks.front().is_some_and(is_old), part.bytes)).expect("there are parts");
             self.bytes -= largest.drop_oldest();
         }
+    }
+
+    /// Parts with a shorter prefix than this have had no change of these keys after `since`.
+    pub(crate) fn prefix_len_min(&self, from: &[u8], to: Option<&[u8]>, since: Index) -> usize {
+        let covers = |prefix| prefix_end(prefix).is_none_or(|end| to.is_some_and(|to| *to <= *end));
+        granted_for(&self.granted, from).find(|(prefix, granted)| *granted <= since && covers(prefix)).map_or(0, |(prefix, _)| prefix.len())
     }
 
     /// For each part that lacks changes after `since`: a summary, at the last position that it lacks.
@@ -185,9 +202,12 @@ fn before(position: Index, mut found: Vec<wire::Change>) -> Result<(Index, Vec<w
     found.last().map(|last| last.position).map(|last| (last, found)).ok_or(Gone(position))
 }
 
-fn part_of<'a>(granted: &'a BTreeSet<Box<[u8]>>, key: &[u8]) -> &'a [u8] {
-    let floor = |key: &[u8]| granted.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|prefix| (&**prefix, ()));
-    prefixes_of(key, floor).next().map_or(b"", |(prefix, ())| prefix)
+fn granted_for<'a>(granted: &'a BTreeMap<Box<[u8]>, Index>, key: &[u8]) -> impl Iterator<Item = (&'a [u8], Index)> {
+    prefixes_of(key, |key| granted.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|(prefix, since)| (&**prefix, *since)))
+}
+
+fn part_of<'a>(granted: &'a BTreeMap<Box<[u8]>, Index>, key: &[u8]) -> &'a [u8] {
+    granted_for(granted, key).next().map_or(b"", |(prefix, _)| prefix)
 }
 
 impl Part {
@@ -218,7 +238,7 @@ impl Part {
         if !self.chunks.back().is_some_and(|newest| newest.has_room(len)) {
             let data_bytes = chunk_bytes_max.min(self.bytes); // a part with few changes stays small
             let changes = Vec::with_capacity(CHUNK_CHANGES_MAX.min(1 + data_bytes / 64));
-            let chunk = Chunk { changes, data: Vec::with_capacity(len.max(data_bytes)) };
+            let chunk = Chunk { written_at: 0, changes, data: Vec::with_capacity(len.max(data_bytes)) };
             self.bytes += chunk.bytes();
             self.chunks.push_back(chunk);
         }
@@ -363,6 +383,16 @@ mod tests {
         }
         assert_eq!(history.after(Index(1), |_| true).map(drop), Err(Gone(Index(2))));
         assert_eq!(history.after(Index(2), |_| true).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn the_latest_changes_are_kept_however_many_parts_there_are() {
+        let mut history = History::new(Index(0), 1 << 20);
+        let grants: Vec<_> = (0..=200).map(|byte| Grant { role: Role::Write, prefix: vec![byte] }).collect();
+        history.divide(Index(0), grants.iter());
+        (1..=200).for_each(|byte| history.push(Index(1), ChangeKind::Put, &[byte], 1, &[0; 6_000], false));
+        (0..20).for_each(|byte| history.push(Index(2), ChangeKind::Put, &[0, byte], 1, &[0; 6_000], false));
+        assert_eq!(history.after(Index(1), |_| true).map(Iterator::count), Ok(20));
     }
 
     #[test]

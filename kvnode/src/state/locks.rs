@@ -27,6 +27,8 @@ pub(crate) struct Locks {
     claims: BTreeMap<ClaimId, Claim>,
     /// The exclusive claims of locks.
     exclusive: BTreeSet<ClaimId>,
+    /// The shared ones. Many caches may have the same name, so `claims` is not searched for them.
+    shared: BTreeSet<ClaimId>,
     /// The claims of each lease.
     by_lease: BTreeSet<(LeaseId, ClaimId)>,
     data_bytes: u64,
@@ -89,7 +91,9 @@ impl Locks {
         self.by_lease.insert((claim.lease, id.clone()));
         if claim.cache {
             self.caches.insert(&id.0, id.1, claim.shared, &claim.holder.user);
-        } else if !claim.shared {
+        } else if claim.shared {
+            self.shared.insert(id.clone());
+        } else {
             self.exclusive.insert(id.clone());
         }
         self.claims.insert(id, claim);
@@ -124,6 +128,7 @@ impl Locks {
         self.data_bytes -= data_bytes(id);
         self.by_lease.remove(&(claim.lease, id.clone()));
         self.exclusive.remove(id);
+        self.shared.remove(id);
         self.caches.remove(id.1, &claim.holder.user);
         Some(claim)
     }
@@ -151,12 +156,8 @@ impl Locks {
     pub(crate) fn state(&self, id: &ClaimId) -> ClaimState {
         let Some(claim) = self.claims.get(id) else { return ClaimState::Ended };
         let before = (id.0.clone(), Index(0))..id.clone();
-        let is_held = claim.cache
-            || if claim.shared {
-                self.exclusive.range(before).next().is_none()
-            } else {
-                self.claims.range(before).all(|(_, other)| other.cache)
-            };
+        let is_first = |claims: &BTreeSet<ClaimId>| claims.range(before.clone()).next().is_none();
+        let is_held = claim.cache || is_first(&self.exclusive) && (claim.shared || is_first(&self.shared));
         if is_held { ClaimState::Held } else { ClaimState::Waiting }
     }
 

@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 use raft::Index;
 
-use crate::limits::{VIEW_BYTES_MAX, VIEW_STEPS_MAX};
+use crate::limits::{CLIENT_SCANS_MAX, EXTRA_SAVES_MAX, VIEW_BYTES_MAX, VIEW_STEPS_MAX};
 
 /// Identifies a view for the life of the process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -84,7 +84,10 @@ struct OldValue<K, V> {
 }
 
 struct View<K, V> {
+    /// The account of a user with limits, or 0.
     owner: u64,
+    /// Old values since the last read that many older views of its owner have needed, too.
+    extra_saves: usize,
     position: Index,
     /// The memory of the map when the view was opened. `None` for a snapshot.
     map_bytes: Option<usize>,
@@ -122,6 +125,7 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
     pub(crate) fn open(&mut self, position: Index, from: K, to: Option<K>, map_bytes: usize) -> ViewId {
         self.insert(View {
             owner: 0,
+            extra_saves: 0,
             position,
             map_bytes: Some(map_bytes),
             from: Bound::Included(from),
@@ -133,7 +137,16 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
 
     /// Opens a view of all keys, for a snapshot.
     pub(crate) fn open_whole(&mut self, position: Index) -> ViewId {
-        self.insert(View { owner: 0, position, map_bytes: None, from: Bound::Unbounded, to: None, saved: BTreeSet::new(), saved_bytes: 0 })
+        self.insert(View {
+            owner: 0,
+            extra_saves: 0,
+            position,
+            map_bytes: None,
+            from: Bound::Unbounded,
+            to: None,
+            saved: BTreeSet::new(),
+            saved_bytes: 0,
+        })
     }
 
     fn insert(&mut self, view: View<K, V>) -> ViewId {
@@ -203,12 +216,18 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         }
         let saved = SavedValue(Rc::new(OldValue { key: K::from(key.to_owned()), value: copy() }));
         self.saved_bytes += saved.content();
-        for view in self.open.values_mut().filter(|view| is_needed(view)) {
+        let (mut counts, mut dropped) = (BTreeMap::new(), Vec::new());
+        for (id, view) in self.open.iter_mut().filter(|(_, view)| is_needed(view)) {
+            if view.owner != 0 && *counts.entry(view.owner).and_modify(|count| *count += 1).or_insert(1) > CLIENT_SCANS_MAX {
+                view.extra_saves += 1;
+                dropped.extend((view.extra_saves > EXTRA_SAVES_MAX).then_some(*id));
+            }
             view.saved.insert(SavedValue(Rc::clone(&saved.0)));
             view.saved_bytes += SAVED_OVERHEAD + saved.content();
             self.saved_bytes += SAVED_OVERHEAD;
         }
         drop(saved);
+        dropped.into_iter().for_each(|id| self.retire(id));
         self.keep_limit();
     }
 
@@ -242,6 +261,7 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         K: Borrow<M::Key> + From<<M::Key as ToOwned>::Owned>,
     {
         let view = self.open.get_mut(&id)?;
+        view.extra_saves = 0;
         if !any {
             return Some(Slice { position: view.position, is_last: false });
         }

@@ -172,6 +172,25 @@ fn a_flood_of_changes_ends_no_watch_of_other_keys() {
     world.done(USER, Op::Lease(LeaseOp::Revoke { lease }));
     assert!(matches!(only(world.ask(ADMIN, watch(b"b", b"z", since, 0))), Reply::Changes { changes, .. } if changes.len() == 1));
     assert!(matches!(only(world.ask(ADMIN, watch(b"", b"z", since, 0))), Reply::PositionGone { .. }), "nothing is skipped silently");
+    (0..50).for_each(|_| _ = world.done(ADMIN, Op::Put { key: b"c", value: &[0; 100_000] }));
+    assert!(matches!(only(world.ask(OTHER, watch(b"b", b"c", since, 0))), Reply::Changes { .. }), "not even a flood of an admin");
+}
+
+#[test]
+fn many_scans_do_not_multiply_the_work_of_a_delete() {
+    let mut world = World::of_two_users();
+    (0..2_000).for_each(|number| _ = world.done(USER, Op::Put { key: format!("a{number}").as_bytes(), value: b"" }));
+    let open = |client| {
+        world.connect(ClientId(client), "user");
+        let Reply::Page(page) = only(world.ask(ClientId(client), SCAN)) else { panic!() };
+        (ClientId(client), page.scan)
+    };
+    let scans: Vec<_> = (10..40).map(open).collect();
+    world.done(USER, Op::DeletePrefix { prefix: b"a" });
+    assert_eq!(
+        scans.into_iter().filter(|&(client, scan)| only(world.ask(client, Request::ScanNext { scan })) != Reply::ScanLost).count(),
+        8
+    );
 }
 
 #[test]

@@ -75,7 +75,6 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
         (&["watch", "--with-state"], "app may not read all keys"),
         (&["dump"], "app may not read all keys"),
         (&["backup", &backup], "app may not read all keys"),
-        (&["lease", "list"], "app may not read all keys"),
         (&["put", "other", "1"], "app may not write other"),
         (&["delete", "--all"], "app may not write all keys"),
         (&["lock", "other", "--", "true"], "app may not write other"),
@@ -109,7 +108,7 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
         assert!(words.iter().all(|word| response.contains(word)), "{key}: {response}");
     }
 
-    // Nothing is forgotten, and a new token replaces the old one.
+    // Nothing is forgotten, and a new token overlaps with the old one.
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_healthy();
@@ -118,6 +117,9 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
     std::fs::rename(&app, &old).expect("a file");
     token(&cluster, Some(&ann), "app");
     kvcli_as(&cluster, &app, &["get", "app/x"]).expect_code(0);
+    kvcli_as(&cluster, &old, &["get", "app/x"]).expect_code(0);
+    kvcli_as(&cluster, &ann, &["user", "revoke-tokens", "app"]).expect_code(0);
+    cluster.wait_equal();
     kvcli_as(&cluster, &old, &["get", "app/x"]).expect_code(5).expect_says(&["no user has this token"]);
 }
 
@@ -172,7 +174,7 @@ fn the_audit_log_says_who_has_changed_what() {
     txn.arg(&ann).arg("txn");
     Ran::run(txn, b"check app/x exists\ndelete app/x\nput app/y 3\n").expect_code(0);
     kvcli_as(&cluster, &root, &["member", "add", "n9=127.0.0.1:9"]).expect_code(0);
-    kvcli_as(&cluster, &root, &["cluster", "pin-level", "3"]).expect_code(0);
+    kvcli_as(&cluster, &root, &["cluster", "pin-level", "4"]).expect_code(0);
     cluster.terminate(0);
 
     let text = std::fs::read_to_string(&file).expect("the file");
@@ -202,7 +204,7 @@ fn the_audit_log_says_who_has_changed_what() {
         "-ann delete app/x committed",
         "-ann put app/y committed",
         "-root member add n9=127.0.0.1:9 done",
-        "-root pin-level 3 done",
+        "-root pin-level 4 done",
         "stopped- - - -",
     ];
     assert_eq!(told, expected, "{text}");
@@ -324,4 +326,28 @@ fn a_removed_member_serves_nothing() {
             matches!(raw.reply().1, wire::Reply::Unavailable { message } if message.contains("was removed"))
         });
     }
+}
+
+#[test]
+fn a_follower_that_has_not_heard_of_a_new_token_accepts_it() {
+    let (mut cluster, ann) = with_admin();
+    let file = ann.to_str().expect("text");
+    cluster.kvcli_args = vec![format!("--token-file={file}")];
+    cluster.wait_equal();
+    let (leader, follower) = cluster.leader_and_follower();
+    let (mut raw, mut hello) = (Raw::connect(&cluster.nodes[follower].client_addr), Vec::new());
+    cluster.pause(follower);
+    // More than it reads in a turn.
+    for _ in 0..4 {
+        Ran::run(cluster.kvcli_command(&cluster.endpoints_of([leader]), ["put", "k", "-"]), &[0; 1 << 20]).expect_code(0);
+    }
+    cluster.kvcli_at([leader], ["user", "token", "ann", file]).expect_code(0);
+    let token = AccessToken(std::fs::read_to_string(&ann).expect("a token").trim().to_owned());
+    wire::encode_hello(&Hello::Client { cluster_id: None, token: Some(token) }, &mut hello);
+    raw.send(&hello);
+    cluster.resume(follower);
+    // On a busy machine it may have closed the connection, or say that it cannot know.
+    let refused =
+        raw.frame_or_end(WAIT_MAX).filter(|(kind, _)| *kind == Kind::Refused).map(|(_, body)| Refused::decode(&body).expect("a refusal"));
+    assert!(refused.as_ref().is_none_or(|refused| refused.reason == RefusedReason::Loading), "{refused:?}");
 }
