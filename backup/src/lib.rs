@@ -1,76 +1,65 @@
-//! The file of `kvcli backup`: all keys of a cluster at one log position.
+//! The file of `kvcli backup`: the state of a cluster at one log position.
 //!
 //! It has the format of a snapshot file (`data/src/snapshot.rs`): a header with cluster and position, then chunks with checksums, the last one marked. So a
 //! file that is truncated, changed or extended is detected. Its time is that of the machine that made it, in milliseconds since 1970, and its term is 0.
+//! The content of the chunks:
 //!
-//! The content is a record of type 3 (`wire/src/image.rs`) for each key, in byte order, and nothing else. Backups have no sessions, leases or locks:
-//! the clients that hold them do not come back with the data.
+//! | offset | size | field   | meaning                                                           |
+//! |-------:|-----:|---------|-------------------------------------------------------------------|
+//! |      0 |    1 | mark    | 0, which begins no record                                         |
+//! |      1 |    8 | time_ms | cluster time, little-endian: the ends of leases are relative to it |
+//! |      9 |      | records | the content of a snapshot (`wire/src/image.rs`)                   |
+//!
+//! The backup of a node that does not know `Request::Backup` has *keys only*: a record of type 3 for each, in byte order, and nothing else.
 
 use std::io::{self, Read};
 
 use data::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotMeta};
 use raft::{ClusterId, EntryId, Index, Term};
-use wire::image::{KeyImage, Record, decode_record};
+use wire::LEVEL_MAX;
+use wire::image::{Record, decode_record};
 
-const READ_LEN: usize = 1 << 20;
-/// Tokens of `clerk` have seven bytes for a position, and the restored cluster needs higher ones.
-const POSITION_MAX: u64 = 1 << 55;
+/// The magic and the format version of the header.
+const BEGINNING: &[u8] = b"kvraftsn\x01\0\0\0";
+const HEADER_LEN: u64 = 64;
+const MARK: u8 = 0;
+const READ_LEN: u64 = 256 << 10;
 
-/// The properties of a complete backup.
+/// Whether a file that begins with these bytes is a backup, perhaps a damaged one.
+pub fn is_backup(beginning: &[u8]) -> bool {
+    BEGINNING.iter().zip(beginning).filter(|(expected, found)| expected == found).count() >= BEGINNING.len() - 2
+}
+
+/// The properties of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub cluster_id: ClusterId,
-    /// The keys are those after this entry.
+    /// The state is that after this entry.
     pub position: Index,
     /// Milliseconds since 1970.
     pub time_ms: u64,
+    /// Cluster time in milliseconds. `None`: the backup has keys only.
+    pub cluster_time_ms: Option<u64>,
     pub keys: u64,
+    pub users: u64,
+    pub leases: u64,
     /// Length of the file.
     pub bytes: u64,
-}
-
-/// Encodes a backup.
-pub struct Writer {
-    encoder: SnapshotEncoder,
-    record: Vec<u8>,
-    summary: Summary,
-}
-
-impl Writer {
-    pub fn new(cluster_id: ClusterId, position: Index, time_ms: u64) -> Writer {
-        let meta = SnapshotMeta { last: EntryId { index: position, term: Term(0) }, time_ms };
-        let summary = Summary { cluster_id, position, time_ms, keys: 0, bytes: 0 };
-        Writer { encoder: SnapshotEncoder::new(cluster_id, meta), record: Vec::new(), summary }
-    }
-
-    /// Adds the next key, and appends any completed chunks to `out`.
-    pub fn push(&mut self, key: &KeyImage<'_>, out: &mut Vec<u8>) {
-        let before = out.len();
-        self.record.clear();
-        key.encode(None, &mut self.record);
-        self.encoder.push(&self.record, out);
-        self.summary.keys += 1;
-        self.summary.bytes += (out.len() - before) as u64;
-    }
-
-    /// Appends the end of the file.
-    pub fn finish(self, out: &mut Vec<u8>) -> Summary {
-        let before = out.len();
-        self.encoder.finish(out);
-        Summary { bytes: self.summary.bytes + (out.len() - before) as u64, ..self.summary }
-    }
 }
 
 /// Why a file is not a complete backup.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("it is not a backup")]
-    NotABackup,
+    /// No checksum is wrong, but the bytes at this offset, or soon after it, are those of another kind of file.
+    #[error("it is not a backup: unexpected content at offset {offset}")]
+    NotABackup { offset: u64 },
     #[error("its format has version {0}, which this program does not know: use a later one")]
     Version(u32),
+    #[error("its cluster was at level {level}, which this program does not support: install version {version} or later")]
+    Level { level: u16, version: String },
     #[error("it is truncated at offset {offset}")]
     CutOff { offset: u64 },
-    /// The offset is that of the chunk.
+    /// The offset is that of the header or the chunk.
     #[error("it is damaged at offset {offset}")]
     Damaged { offset: u64 },
     #[error("it cannot be read: {0}")]
@@ -82,53 +71,157 @@ impl From<SnapshotDamage> for Error {
         match what {
             SnapshotFault::Truncated => Error::CutOff { offset },
             SnapshotFault::Version(version) => Error::Version(version),
-            SnapshotFault::Header => Error::NotABackup,
             _ => Error::Damaged { offset },
         }
     }
 }
 
-/// Reads a whole backup. `each` gets its position and a key. The keys are in byte order, each once; they are valid only if this function succeeds.
-pub fn read(mut file: impl Read, mut each: impl FnMut(Index, &KeyImage<'_>)) -> Result<Summary, Error> {
-    let (mut decoder, mut bytes) = (SnapshotDecoder::of_any_cluster(), vec![0; READ_LEN]);
-    let (mut content, mut keys, mut last_key) = (Vec::new(), 0, Vec::new());
+/// Encodes a backup.
+pub struct Writer {
+    encoder: SnapshotEncoder,
+    content: Content,
+    /// What precedes the records, until it is written.
+    preamble: Vec<u8>,
+}
+
+impl Writer {
+    /// The arguments are those of [`Summary`].
+    pub fn new(cluster_id: ClusterId, position: Index, time_ms: u64, cluster_time_ms: Option<u64>) -> Writer {
+        let meta = SnapshotMeta { last: EntryId { index: position, term: Term(0) }, time_ms };
+        let preamble = cluster_time_ms.map_or(Vec::new(), |time_ms| [&[MARK][..], &time_ms.to_le_bytes()].concat());
+        Writer { encoder: SnapshotEncoder::new(cluster_id, meta), content: Content::new(cluster_id, meta), preamble }
+    }
+
+    /// Adds encoded records, and appends any completed chunks to `out`. Fails if a reader would refuse them.
+    pub fn push(&mut self, records: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+        let before = out.len();
+        for bytes in [&std::mem::take(&mut self.preamble), records] {
+            self.content.push(bytes, |_| true)?;
+            self.encoder.push(bytes, out);
+        }
+        self.content.summary.bytes += (out.len() - before) as u64;
+        Ok(())
+    }
+
+    /// Appends the end of the file. Fails if records are missing.
+    pub fn finish(mut self, out: &mut Vec<u8>) -> Result<Summary, Error> {
+        let before = out.len();
+        self.encoder.finish(out);
+        self.content.summary.bytes += (out.len() - before) as u64;
+        self.content.end()
+    }
+}
+
+/// Decodes a backup piece by piece.
+pub struct Reader<R> {
+    file: R,
+    decoder: SnapshotDecoder,
+    content: Content,
+    bytes: Vec<u8>,
+}
+
+impl<R: Read> Reader<R> {
+    /// Reads and checks the header.
+    pub fn new(mut file: R) -> Result<Reader<R>, Error> {
+        let (mut decoder, mut bytes) = (SnapshotDecoder::of_any_cluster(), Vec::new());
+        file.by_ref().take(HEADER_LEN).read_to_end(&mut bytes)?;
+        if !is_backup(&bytes) && !BEGINNING.starts_with(&bytes) {
+            return Err(Error::NotABackup { offset: 0 });
+        }
+        decoder.push(&bytes)?;
+        let (cluster_id, meta) = decoder.cluster_id().zip(decoder.meta()).ok_or(Error::CutOff { offset: decoder.len() })?;
+        let mut content = Content::new(cluster_id, meta);
+        content.summary.bytes = HEADER_LEN;
+        Ok(Reader { file, decoder, content, bytes })
+    }
+
+    /// Passes the next records to `accept`, which may refuse the file. Returns the summary at the end: only then is the backup known to be intact.
+    pub fn read_some(&mut self, accept: impl FnMut(Record<'_>) -> bool) -> Result<Option<Summary>, Error> {
+        self.bytes.clear();
+        if self.file.by_ref().take(READ_LEN).read_to_end(&mut self.bytes)? == 0 {
+            self.decoder.end()?;
+            return self.content.end().map(Some);
+        }
+        self.decoder.push(&self.bytes)?;
+        self.content.push(&self.decoder.take_content(), accept)?;
+        self.content.summary.bytes = self.decoder.len();
+        Ok(None)
+    }
+}
+
+/// Reads a whole backup: see [`Reader::read_some`]. `progress` gets the number of bytes that were read so far.
+pub fn read(file: impl Read, mut accept: impl FnMut(Record<'_>) -> bool, mut progress: impl FnMut(u64)) -> Result<Summary, Error> {
+    let mut reader = Reader::new(file)?;
     loop {
-        let len = match file.read(&mut bytes) {
-            Ok(0) => break,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            len => len?,
-        };
-        decoder.push(&bytes[..len])?;
-        content.append(&mut decoder.take_content());
-        let position = decoder.meta().map_or(Index(0), |meta| meta.last.index);
-        if POSITION_MAX < position.0 {
-            return Err(Error::NotABackup);
+        match reader.read_some(&mut accept)? {
+            Some(summary) => return Ok(summary),
+            None => progress(reader.decoder.len()),
         }
-        let mut at = 0;
-        // The checksums are right, so any content other than keys was written on purpose, for example in the snapshot of a node.
-        while let Some((record, len)) = decode_record(&content[at..]).map_err(|_| Error::NotABackup)? {
-            let Record::Key(None, key) = record else { return Err(Error::NotABackup) };
-            if *key.key <= last_key[..] {
-                return Err(Error::NotABackup);
+    }
+}
+
+/// Splits the content into records, and checks and counts them.
+struct Content {
+    summary: Summary,
+    /// The beginning of an incomplete record.
+    pending: Vec<u8>,
+    /// According to the head.
+    key_count: Option<u64>,
+    last_key: Vec<u8>,
+}
+
+impl Content {
+    fn new(cluster_id: ClusterId, SnapshotMeta { last, time_ms }: SnapshotMeta) -> Content {
+        let summary = Summary { cluster_id, position: last.index, time_ms, cluster_time_ms: None, keys: 0, users: 0, leases: 0, bytes: 0 };
+        Content { summary, pending: Vec::new(), key_count: None, last_key: Vec::new() }
+    }
+
+    fn push(&mut self, bytes: &[u8], mut accept: impl FnMut(Record<'_>) -> bool) -> Result<(), Error> {
+        let Content { summary, pending, key_count, last_key } = self;
+        pending.extend_from_slice(bytes);
+        let (offset, mut rest) = (summary.bytes, &pending[..]);
+        if let ([MARK, after @ ..], None, 0) = (rest, summary.cluster_time_ms, summary.keys) {
+            let Some((time_ms, records)) = after.split_first_chunk() else { return Ok(()) };
+            (summary.cluster_time_ms, rest) = (Some(u64::from_le_bytes(*time_ms)), records);
+        }
+        while let Some((record, len)) = decode_record(rest).map_err(|_| Error::NotABackup { offset })? {
+            let is_expected = match (&record, summary.cluster_time_ms) {
+                (Record::Head(head), Some(_)) if LEVEL_MAX < head.level.level => {
+                    return Err(Error::Level { level: head.level.level, version: head.level.version.clone() });
+                }
+                (Record::Head(head), Some(_)) => key_count.replace(head.key_count).is_none(),
+                (Record::Key(None, _), None) => true,
+                _ => key_count.is_some(),
+            };
+            match &record {
+                Record::Key(_, key) if *key.key <= last_key[..] => return Err(Error::NotABackup { offset }),
+                Record::Key(_, key) => {
+                    key.key.clone_into(last_key);
+                    summary.keys += 1;
+                }
+                Record::User(_) => summary.users += 1,
+                Record::Lease(_) => summary.leases += 1,
+                _ => {}
             }
-            each(position, &key);
-            last_key.clear();
-            last_key.extend_from_slice(key.key);
-            keys += 1;
-            at += len;
+            if !is_expected || !accept(record) {
+                return Err(Error::NotABackup { offset });
+            }
+            rest = &rest[len..];
         }
-        content.drain(..at);
+        pending.drain(..pending.len() - rest.len());
+        Ok(())
     }
-    let Some(cluster_id) = decoder.cluster_id() else { return Err(Error::NotABackup) }; // shorter than a header
-    let SnapshotMeta { last, time_ms } = decoder.end()?;
-    if !content.is_empty() {
-        return Err(Error::NotABackup);
+
+    fn end(&self) -> Result<Summary, Error> {
+        let has_all_keys = self.key_count == self.summary.cluster_time_ms.map(|_| self.summary.keys);
+        if has_all_keys && self.pending.is_empty() { Ok(self.summary) } else { Err(Error::CutOff { offset: self.summary.bytes }) }
     }
-    Ok(Summary { cluster_id, position: last.index, time_ms, keys, bytes: decoder.len() })
 }
 
 #[cfg(test)]
 mod tests {
+    use wire::image::KeyImage;
+
     use super::*;
 
     static VALUE: [u8; 40_000] = [7; 40_000];
@@ -137,14 +230,20 @@ mod tests {
         KeyImage { version: 3, modified: Index(8), key, value: &VALUE }
     }
 
+    fn records(keys: &[&[u8]]) -> Vec<u8> {
+        let mut records = Vec::new();
+        keys.iter().for_each(|key| image(key).encode(None, &mut records));
+        records
+    }
+
     fn backup(keys: &[&[u8]]) -> (Summary, Vec<u8>) {
-        let (mut writer, mut file) = (Writer::new(ClusterId(5), Index(9), 1000), Vec::new());
-        keys.iter().for_each(|key| writer.push(&image(key), &mut file));
-        (writer.finish(&mut file), file)
+        let (mut writer, mut file) = (Writer::new(ClusterId(5), Index(9), 1000, None), Vec::new());
+        writer.push(&records(keys), &mut file).unwrap();
+        (writer.finish(&mut file).unwrap(), file)
     }
 
     fn read_all(file: &[u8]) -> Result<Summary, Error> {
-        read(file, |_, _| {})
+        read(file, |_| true, |_| {})
     }
 
     #[test]
@@ -152,10 +251,12 @@ mod tests {
         let names: [&[u8]; 5] = [b"\0", b"a", b"ab", b"b", b"\xff"];
         let (written, file) = backup(&names);
         let mut found = Vec::new();
-        let summary = read(&file[..], |_, key| {
-            assert_eq!(*key, image(key.key));
+        let accept = |record: Record<'_>| {
+            let Record::Key(None, key) = record else { return false };
             found.push(key.key.to_vec());
-        });
+            key == image(key.key)
+        };
+        let summary = read(&file[..], accept, |_| {});
         assert_eq!((summary.unwrap(), &found[..]), (written, &names.map(<[u8]>::to_vec)[..]));
         assert_eq!((written.keys, written.bytes, written.position), (5, file.len() as u64, Index(9)));
         let (empty, file) = backup(&[]);
@@ -167,7 +268,6 @@ mod tests {
         let (_, file) = backup(&[b"a", b"b", b"c", b"d"]);
         for cut in (0..file.len()).step_by(997).chain([file.len() - 1]) {
             match read_all(&file[..cut]) {
-                Err(Error::NotABackup) => assert!(cut < 64, "cut at {cut}"),
                 Err(Error::CutOff { offset }) => assert_eq!(offset, cut as u64),
                 other => panic!("cut at {cut}: {other:?}"),
             }
@@ -176,7 +276,7 @@ mod tests {
             let mut changed = file.clone();
             changed[at] ^= 1;
             match read_all(&changed) {
-                Err(Error::NotABackup) => assert!(at < 64, "changed at {at}"),
+                Err(Error::Damaged { offset: 0 }) => assert!(at < 64, "changed at {at}"),
                 Err(Error::Damaged { offset }) => assert!((64..=at as u64).contains(&offset), "changed at {at}: found at {offset}"),
                 other => panic!("changed at {at}: {other:?}"),
             }
@@ -186,10 +286,20 @@ mod tests {
 
     #[test]
     fn other_files_are_not_backups() {
-        let (_, unordered) = backup(&[b"b", b"a"]);
-        let (_, twice) = backup(&[b"a", b"a"]);
-        for file in [b"".as_slice(), b"key\tvalue\n", &[0; 1000], &unordered, &twice] {
-            assert!(matches!(read_all(file), Err(Error::NotABackup)), "{} bytes", file.len());
+        let with_content = |content: &[u8]| {
+            let (mut encoder, mut file) = (SnapshotEncoder::new(ClusterId(5), SnapshotMeta::default()), Vec::new());
+            encoder.push(content, &mut file);
+            encoder.finish(&mut file);
+            file
+        };
+        let headless = [vec![MARK; 9], records(&[b"a"])].concat();
+        for content in [records(&[b"b", b"a"]), records(&[b"a", b"a"]), headless] {
+            assert!(matches!(read_all(&with_content(&content)), Err(Error::NotABackup { offset: 64 })));
+        }
+        let snapshot = include_bytes!("../../tests/compat/0.3.0/n1/snapshot/000000000000000a-0000000000000001.snap");
+        assert!(matches!(read_all(snapshot), Err(Error::NotABackup { offset: 64 })));
+        for file in [b"kvraftsn\tvalue\n".as_slice(), &[0; 1000]] {
+            assert!(matches!(read_all(file), Err(Error::NotABackup { offset: 0 })), "{} bytes", file.len());
         }
     }
 }

@@ -358,8 +358,8 @@ impl Stage {
     }
 
     fn keep(&mut self, mut ops: Vec<Op>, artifacts: &mut Artifacts) -> Result<(), Failure> {
-        if self.workload == Workload::Registry {
-            // The version of a new key is above those of all keys that have ended, which are not in the history.
+        if self.workload == Workload::Registry || self.steps.iter().any(Step::recovers) {
+            // The version of a new key is above those of all keys that have ended, which are not in the history. `recover` raises all versions.
             ops.iter_mut().for_each(|op| op.version = None);
         }
         artifacts.record(&ops)?;

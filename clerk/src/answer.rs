@@ -34,6 +34,13 @@ pub enum Answer {
         /// Requests the next page. `None`: this is the last.
         next: Option<Cursor>,
     },
+    /// The result of a `Backup`.
+    Backup {
+        /// The records and their position.
+        part: wire::BackupPart,
+        /// Requests the next part. `None`: this is the last.
+        next: Option<Cursor>,
+    },
     /// The result of a `Watch`.
     Changes {
         /// There are no other changes up to here.

@@ -62,6 +62,11 @@ pub enum Ask {
         /// From the last page.
         cursor: Cursor,
     },
+    /// Reads a part of the whole state, with users and leases. Only an admin of all keys may do that.
+    Backup {
+        /// From the last part, as for `ScanNext`. `None` begins a backup.
+        cursor: Option<Cursor>,
+    },
     /// Waits for changes of keys. Any node can answer.
     Watch {
         /// The keys. Only the ends and `keys_only` matter.
@@ -114,7 +119,7 @@ impl Ask {
 
     /// Whether only one node can answer it, so that any failure there ends it.
     pub(crate) fn is_bound(&self) -> bool {
-        matches!(self, Ask::ScanNext { .. } | Ask::Status { .. })
+        matches!(self, Ask::ScanNext { .. } | Ask::Backup { cursor: Some(_) } | Ask::Status { .. })
     }
 
     /// Checks the limits that nodes enforce, so that nothing too large is sent.

@@ -39,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft::ClusterId;
 use wire::command::SessionId;
 use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
-use wire::{AccessToken, FrameBuffer, Hello, Kind, Refused, RefusedReason, Request, Welcome};
+use wire::{AccessToken, FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Request, Welcome};
 
 pub use self::ids::{CallNumber, ConnectionId};
 pub use self::timeouts::Timeouts;
@@ -118,6 +118,8 @@ pub struct Core {
     timeouts: Timeouts,
     credentials: Credentials,
     cluster_id: Option<ClusterId>,
+    /// Of the first server that has told it.
+    origin: Option<u64>,
     servers: Servers,
     refresh: Refresh,
     sessions: Sessions,
@@ -142,6 +144,7 @@ impl Core {
             timeouts: config.timeouts,
             credentials: Credentials { token: config.token, source: None },
             cluster_id: config.cluster_id,
+            origin: None,
             servers: Servers::new(config.endpoints),
             refresh: Refresh::default(),
             sessions: Sessions::new(config.session),
@@ -186,10 +189,10 @@ impl Core {
         call.lost = true;
         let known = *self.cluster_id.get_or_insert(token.cluster_id);
         let number = self.enter(call);
-        if known == token.cluster_id {
+        if known == token.cluster_id && token.origin.is_none_or(|origin| *self.origin.get_or_insert(origin) == origin) {
             self.proceed();
         } else {
-            let message = format!("the token belongs to cluster {}, this is {known}", token.cluster_id);
+            let message = format!("the token belongs to cluster {}, and this is another cluster, {known}", token.cluster_id);
             self.finish(number, Err(ClerkError::Refused { message, resume: Some(Box::new(token)), endpoints: Vec::new() }));
         }
         number
@@ -202,7 +205,7 @@ impl Core {
 
     /// Starts with the cluster, the members and the token that another core knows. Its connections count from `first`.
     pub(crate) fn inherit(&mut self, other: &Core, first: ConnectionId) {
-        self.cluster_id = other.cluster_id;
+        (self.cluster_id, self.origin) = (other.cluster_id, other.origin);
         self.credentials.token.clone_from(&other.credentials.token);
         self.servers.inherit(&other.servers, first);
     }
@@ -217,7 +220,7 @@ impl Core {
     /// effect any more.
     pub fn leave_session(&mut self, op_digest: u32) -> Option<Token> {
         let CallSlot { session, birth_index, seq } = self.sessions.leave()?;
-        Some(Token { purpose: Purpose::Load, cluster_id: self.cluster_id?, session, birth_index, seq, op_digest })
+        Some(Token { purpose: Purpose::Load, cluster_id: self.cluster_id?, origin: self.origin, session, birth_index, seq, op_digest })
     }
 
     /// Ends a call now, as if it had timed out.
@@ -407,6 +410,7 @@ impl Core {
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else { return self.end_sweep(number) };
         let is_bound = call.ask.is_bound();
+        let is_status = matches!(call.ask, Ask::Status { .. });
         if let Some(attempt) = call.attempt_at(id) {
             // It has this request already. If it is alive, another copy does not help; if it has been silent since, the connection may be dead.
             let may_come = self.now_us < attempt.sent_us + self.servers.reply_timeout_us(id, &self.timeouts);
@@ -420,7 +424,12 @@ impl Core {
         }
         let redial_us = self.redial_us(id);
         let server = self.servers.get(id);
-        match (&server.link, &server.failed) {
+        let failed = server.failed.as_ref().filter(|(_, reason)| !is_status || server.unformed.as_ref() != Some(reason));
+        match (&server.link, failed) {
+            (Link::Ready { .. }, _) if !is_status && let Some(reason) = server.unformed.clone() => {
+                self.with_call(number, |call| call.phase = Phase::Joining(id));
+                return self.drop_server(id, reason);
+            }
             (Link::Ready { .. }, _) => return self.send(number, id),
             (Link::Down, Some((at_us, reason))) if !reason.is_silence() && self.now_us < at_us + redial_us => {
                 let reason = reason.clone();
@@ -511,6 +520,9 @@ impl Core {
             (Ask::Locks { from, after }, ..) => wire::encode_request(request.0, &Request::Locks { from, after: *after }, &mut bytes),
             (Ask::Leases { after }, ..) => wire::encode_request(request.0, &Request::Leases { after: *after }, &mut bytes),
             (Ask::WhoAmI, ..) => wire::encode_request(request.0, &Request::WhoAmI, &mut bytes),
+            (Ask::Backup { cursor }, ..) => {
+                wire::encode_request(request.0, &Request::Backup { part: cursor.map_or(0, |cursor| cursor.scan) }, &mut bytes);
+            }
             (Ask::Users, ..) => wire::encode_request(request.0, &Request::Users, &mut bytes),
             (Ask::PinLevel { level }, ..) => wire::encode_request(request.0, &Request::PinLevel { level: *level }, &mut bytes),
             (Ask::TransferLeader { to }, ..) => wire::encode_request(request.0, &Request::TransferLeader { to: to.clone() }, &mut bytes),
@@ -560,6 +572,15 @@ impl Core {
             return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
         }
         let server = self.servers.get_mut(id);
+        server.unformed = match welcome.origin {
+            Origin::Known(origin) if *self.origin.get_or_insert(origin) != origin => {
+                let message = "it belongs to another cluster: the one that this client knew was deleted and created again".to_owned();
+                return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
+            }
+            Origin::Known(_) | Origin::Unknown => None,
+            Origin::Forming { missing } => Some(Reason::Forming(missing)),
+            Origin::Unavailable { message } => Some(Reason::NotReady(message)),
+        };
         server.failed = None;
         server.node = Some(welcome.node);
         if let Link::Greeting { buffer, since_us, .. } = std::mem::replace(&mut server.link, Link::Down) {
@@ -646,7 +667,7 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
     let open = |id: &ServerId| !call.tried.contains(id);
     match &call.ask {
         Ask::Status { address } => return servers.find(address).filter(open),
-        Ask::ScanNext { cursor } => return servers.by_connection(cursor.connection).filter(open),
+        Ask::ScanNext { cursor } | Ask::Backup { cursor: Some(cursor) } => return servers.by_connection(cursor.connection).filter(open),
         _ => {}
     }
     let preferred = match &call.ask {

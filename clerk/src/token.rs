@@ -15,7 +15,8 @@
 //! |     33 |    7 | birth_index | of the session; below 2^56                                                    |
 //! |     40 |    8 | seq         | which call of the session, from 1                                             |
 //! |     48 |    4 | op_digest   | CRC-32C of the write, so that the token does not settle another one by mistake |
-//! |     52 |    4 | checksum    | CRC-32C of all before                                                         |
+//! |     52 |    8 | origin      | of the cluster; left out if it is unknown                                     |
+//! |     60 |    4 | checksum    | CRC-32C of all before                                                         |
 
 use std::fmt;
 use std::str::FromStr;
@@ -26,7 +27,7 @@ use wire::{SessionId, checksum};
 
 use crate::ask::Ask;
 
-const TOKEN_LEN: usize = 56;
+const TOKEN_LEN: usize = 64;
 const PREFIX: &str = "kv";
 
 /// What a token settles.
@@ -45,6 +46,8 @@ pub struct Token {
     pub purpose: Purpose,
     /// The cluster of the write.
     pub cluster_id: ClusterId,
+    /// The [origin](wire::Origin) of that cluster, if it is known.
+    pub origin: Option<u64>,
     /// The session of the write.
     pub session: SessionId,
     /// An applied index that the client knew when it drew the session.
@@ -93,6 +96,7 @@ impl fmt::Display for Token {
         bytes.extend_from_slice(&self.birth_index.0.to_le_bytes()[..7]);
         bytes.extend_from_slice(&self.seq.to_le_bytes());
         bytes.extend_from_slice(&self.op_digest.to_le_bytes());
+        bytes.extend(self.origin.into_iter().flat_map(u64::to_le_bytes));
         bytes.extend_from_slice(&checksum(&bytes).to_le_bytes());
         write!(f, "{PREFIX}{}", BASE32.encode(&bytes).to_lowercase())
     }
@@ -106,7 +110,11 @@ impl FromStr for Token {
         let bytes = BASE32.decode(text.as_bytes()).map_err(|_| TokenError::Malformed)?;
         let (body, sum) = bytes.split_last_chunk::<4>().ok_or(TokenError::Malformed)?;
         if checksum(body) != u32::from_le_bytes(*sum) {
-            return Err(if bytes.len() == TOKEN_LEN { TokenError::Checksum } else { TokenError::Malformed });
+            return Err(if [TOKEN_LEN, TOKEN_LEN - size_of::<u64>()].contains(&bytes.len()) {
+                TokenError::Checksum
+            } else {
+                TokenError::Malformed
+            });
         }
         let mut fields = Fields(body);
         let purpose = match fields.take::<1>()? {
@@ -126,6 +134,7 @@ impl FromStr for Token {
             },
             seq: u64::from_le_bytes(fields.take()?),
             op_digest: u32::from_le_bytes(fields.take()?),
+            origin: fields.take().ok().map(u64::from_le_bytes),
         };
         if fields.0.is_empty() && token.seq > 0 { Ok(token) } else { Err(TokenError::Malformed) }
     }
@@ -155,17 +164,17 @@ mod tests {
 
     fn example() -> Token {
         let (cluster_id, session, birth_index) = (ClusterId(7), SessionId(u128::MAX), Index((1 << 56) - 1));
-        Token { purpose: Purpose::Write, cluster_id, session, birth_index, seq: 1, op_digest: 9 }
+        Token { purpose: Purpose::Write, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 9 }
     }
 
     proptest! {
         #[test]
         fn a_printed_token_is_parsed_as_the_same_token(
             purpose in prop_oneof![Just(Purpose::Write), Just(Purpose::Load)],
-            cluster: u128, session: u128, birth in 0u64..1 << 56, seq in 1u64.., op_digest: u32,
+            cluster: u128, session: u128, birth in 0u64..1 << 56, seq in 1u64.., op_digest: u32, origin: Option<u64>,
         ) {
             let (cluster_id, session, birth_index) = (ClusterId(cluster), SessionId(session), Index(birth));
-            let token = Token { purpose, cluster_id, session, birth_index, seq, op_digest };
+            let token = Token { purpose, cluster_id, origin, session, birth_index, seq, op_digest };
             let text = token.to_string();
             prop_assert!(text.bytes().all(|letter| letter.is_ascii_alphanumeric()), "{text}");
             prop_assert_eq!(text.parse(), Ok(token));
@@ -190,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_missing_or_extra_letter_is_detected() {
-        let text = example().to_string();
+        let text = Token { origin: Some(1), ..example() }.to_string();
         assert_eq!(text.len(), PREFIX.len() + text_len());
         assert!(text[..text.len() - 1].parse::<Token>().is_err());
         assert!(format!("{text}a").parse::<Token>().is_err());
@@ -208,7 +217,7 @@ mod tests {
     #[test]
     fn a_token_of_a_newer_version_is_reported_as_such() {
         let mut bytes = BASE32.decode(&example().to_string().as_bytes()[PREFIX.len()..]).unwrap();
-        bytes.truncate(TOKEN_LEN - 4);
+        bytes.truncate(bytes.len() - 4);
         bytes[0] = 3;
         bytes.extend_from_slice(&checksum(&bytes).to_le_bytes());
         assert_eq!(format!("{PREFIX}{}", BASE32.encode(&bytes)).parse::<Token>(), Err(TokenError::Version(3)));

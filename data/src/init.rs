@@ -6,13 +6,15 @@ use raft::{EntryHeader, EntryId, HardState, Index, Term};
 
 use crate::batch::{self, BatchFields, BatchKind, read_batches};
 use crate::checksum::Seed;
-use crate::disk::{Disk, read_all, write_zeros};
+use crate::disk::{Disk, exists, read_all, write_zeros};
 use crate::error::InitError;
 use crate::identity::{IDENTITY, Identity, write_identity};
 use crate::limits::FIRST_SEGMENT_LEN;
+use crate::promised::PROMISED;
 use crate::salt::Salt;
 use crate::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 use crate::segment_name::{LOG_DIR, SegmentName};
+use crate::snapshot::SNAPSHOT_DIR;
 use crate::starts;
 
 /// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns. A crash before that leaves no identity, and the next
@@ -30,6 +32,20 @@ pub fn init_empty(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitEr
 /// Like `init`, with an empty log after a snapshot, which is there already.
 pub(crate) fn init_after(disk: &mut dyn Disk, identity: &Identity, hard_state: HardState, last: EntryId) -> Result<(), InitError> {
     create(disk, identity, &BatchFields::base(last, hard_state), None)
+}
+
+/// Whether the directory has a snapshot or is protected: then it belongs to a formed cluster. Its node may be running.
+pub fn has_state(disk: &mut dyn Disk) -> io::Result<bool> {
+    let has_snapshot = disk.list("")?.iter().any(|name| name == SNAPSHOT_DIR) && !disk.list(SNAPSHOT_DIR)?.is_empty();
+    Ok(has_snapshot || exists(disk, PROMISED[0])?)
+}
+
+/// Deletes identity and log. Only for a node that has never voted or received an entry.
+pub fn undo_init(disk: &mut dyn Disk) -> io::Result<()> {
+    disk.remove(IDENTITY)?;
+    disk.list(LOG_DIR)?.iter().try_for_each(|name| disk.remove(&format!("{LOG_DIR}/{name}")))?;
+    disk.sync_dir(LOG_DIR)?;
+    disk.sync_dir("")
 }
 
 fn first_batch(term: Term, commit_index: Index) -> BatchFields {

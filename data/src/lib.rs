@@ -79,7 +79,7 @@ pub use error::{BatchDamage, Damage, IdentityError, Inconsistency, InitError, Mi
 pub use fake::{FakeDisk, FakeError};
 pub use free_segments::Recycling;
 pub use identity::{Identity, InitialMember, cluster_id, read_identity, replace_identity};
-pub use init::{init, init_empty};
+pub use init::{has_state, init, init_empty, undo_init};
 pub use inspect::{Bad, Record, SnapshotState, inspect};
 pub use lock::{LockError, LockGuard, lock};
 pub use promised::{Promised, Roster};

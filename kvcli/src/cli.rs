@@ -233,7 +233,7 @@ pub(crate) enum Command {
     /// Print all keys and values in byte order, as they all were at one point in time, in lines that `load` reads. Waits for a majority first.
     ///
     /// A line is the key, a tab, and the value; or a JSON document if key or value does not fit that format. On a terminal: as scan.
-    #[command(after_help = "Examples:\n  kvcli dump > backup.tsv\n  kvcli dump -o jsonl | jq -r .key")]
+    #[command(after_help = "Examples:\n  kvcli dump > all.tsv\n  kvcli dump -o jsonl | jq -r .key")]
     Dump {
         /// Read from any node without waiting for a majority. The data may be stale; its age is printed on standard error.
         #[arg(long)]
@@ -243,10 +243,12 @@ pub(crate) enum Command {
     ///
     /// A line is the key, a tab, and the value up to the line feed: any bytes, no escapes. A line that begins with `{` is JSON: key or
     /// key_b64, value or value_b64. Lines with the same key keep their order. If it ends early, it prints the line to continue with.
-    /// With --csv, --etcd or --redis, a line is a record of that format.
-    #[command(after_help = "Examples:\n  kvcli load backup.tsv\n  kvcli --endpoints old dump | kvcli --endpoints new load")]
+    /// A backup and the exports of etcd and Consul are recognised, and verified before the first write. In other formats a line is a record.
+    #[command(
+        after_help = "Examples:\n  kvcli load monday.backup --prefix app/\n  kvcli --endpoints old dump | kvcli --endpoints new load"
+    )]
     Load(LoadArgs),
-    /// Save all keys and values in FILE, as they all were at one point in time. `kvnode restore` makes a new cluster from it.
+    /// Save all keys, users and leases in FILE, as they all were at one point in time. `kvnode restore` makes a new cluster from it.
     ///
     /// FILE gets its name when it is complete and on disk. It has checksums: `kvcli backup verify FILE` finds damage.
     #[command(after_help = "Examples:\n  kvcli backup \"kvraft-$(date +%F).backup\"\n  kvcli backup verify kvraft-2027-01-31.backup")]

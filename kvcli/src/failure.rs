@@ -56,7 +56,7 @@ pub(crate) enum Failure {
 /// How to continue a load safely while some of its writes may still take effect.
 #[derive(Debug)]
 pub(crate) struct Unsettled {
-    pub(crate) token: Token,
+    pub(crate) token: Box<Token>,
     pub(crate) line: String,
     /// The command needs the same standard input again.
     pub(crate) reads_stdin: bool,

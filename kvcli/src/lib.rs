@@ -26,7 +26,6 @@ mod output; // results in every output mode
 mod parse; // refuses options in place of values
 mod prefixes; // `delete --prefix`
 mod program; // the main function
-mod progress; // the progress of a long command
 mod scans; // `scan` and `dump`
 mod settings; // options and environment variables
 mod shared_clerk; // one clerk for many commands

@@ -13,6 +13,9 @@ const READ_LEN: usize = 256 << 10;
 /// Batches that are read ahead.
 const BATCHES_MAX: usize = 2;
 
+/// Why the last record of an input is refused.
+pub(crate) const UNTERMINATED: &str = "it ends without a line feed, so the input may be cut off. If it is complete, append one";
+
 /// A line, counted from 1: a pair, or the reason why it is not one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Line {
@@ -24,6 +27,8 @@ pub(crate) struct Line {
 #[derive(Debug)]
 pub(crate) enum ReaderMessage {
     Lines(Vec<Line>),
+    /// The input has something that will not be loaded.
+    Warning(String),
     /// A byte order mark at the beginning was skipped.
     SkippedMark,
     /// The input cannot be read any further. The last message.
@@ -40,17 +45,27 @@ pub(crate) struct LineReader {
 }
 
 impl LineReader {
-    /// Starts to read. Lines before `from_line` are counted but skipped.
-    pub(crate) fn new(input: impl Read + Send + 'static, from_line: u64) -> io::Result<LineReader> {
+    /// Starts to read. Lines before `from_line` are counted but skipped. `open` returns the lines, and warnings about them; it may wait for input.
+    pub(crate) fn new<R: Read>(
+        open: impl FnOnce() -> io::Result<(R, Vec<String>)> + Send + 'static,
+        from_line: u64,
+    ) -> io::Result<LineReader> {
         let bell = Arc::new(EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?);
         let (sender, fed) = sync_channel(BATCHES_MAX);
         let ring = Arc::clone(&bell);
         std::thread::Builder::new().name("lines".into()).spawn(move || {
-            read(input, from_line, |batch| {
+            let give = |batch| {
                 let wanted = sender.send(batch).is_ok();
                 let _ = ring.write(1); // if its counter is full, it is readable anyway
                 wanted
-            });
+            };
+            match open() {
+                Ok((input, warnings)) => {
+                    warnings.into_iter().for_each(|warning| _ = give(ReaderMessage::Warning(warning)));
+                    read(input, from_line, give);
+                }
+                Err(error) => _ = give(ReaderMessage::Failed(error)),
+            }
         })?;
         Ok(LineReader { fed, bell })
     }
@@ -119,7 +134,12 @@ fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage
         if count == 0 {
             if !line.is_empty() {
                 if number >= from_line {
-                    lines.push(Line { number, pair: lines::parse(&line) });
+                    let pair = match lines::parse(&line) {
+                        Ok(pair) if line.starts_with(b"{") => Ok(pair), // its brace ends it
+                        Ok(_) => Err(UNTERMINATED.to_owned()),
+                        Err(why) => Err(format!("{why}, and {UNTERMINATED}")),
+                    };
+                    lines.push(Line { number, pair });
                 }
                 number += 1;
             }
@@ -154,11 +174,12 @@ mod tests {
         read(input, from_line, |fed| {
             match fed {
                 ReaderMessage::Lines(lines) => all.extend(lines.into_iter().map(|Line { number, pair }| match pair {
-                    Ok(Pair { key, value }) => {
+                    Ok(Pair { key, value, .. }) => {
                         format!("{number} {}={}", String::from_utf8_lossy(&key), String::from_utf8_lossy(&value))
                     }
                     Err(why) => format!("{number} {why}"),
                 })),
+                ReaderMessage::Warning(warning) => all.push(warning),
                 ReaderMessage::SkippedMark => all.push("mark".into()),
                 ReaderMessage::End(count) => all.push(format!("end {count}")),
                 ReaderMessage::Failed(error) => panic!("{error}"),
@@ -169,9 +190,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_counted_from_one_and_the_last_needs_no_line_feed() {
-        for input in [&b"a\t1\nlonger\tvalue\r\nc\t\n"[..], b"a\t1\nlonger\tvalue\r\nc\t"] {
-            let expected = ["1 a=1", "2 longer=value\r", "3 c=", "end 3"];
+    fn lines_are_counted_from_one_and_the_last_needs_its_line_feed() {
+        for (input, last) in [(&b"a\t1\nlonger\tvalue\r\nc\t\n"[..], "c="), (b"a\t1\nlonger\tvalue\r\nc\t", UNTERMINATED)] {
+            let expected = ["1 a=1", "2 longer=value\r", &format!("3 {last}"), "end 3"];
             assert_eq!(all(SlowReader(input), 1), expected);
             assert_eq!(all(input, 1), expected);
         }
@@ -181,9 +202,9 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_not_part_of_the_first_key() {
-        assert_eq!(all(SlowReader(b"\xef\xbb\xbfa\t1\nb\t2"), 1), ["mark", "1 a=1", "2 b=2", "end 2"]);
-        assert_eq!(all(&b"\xef\xbb\xbf{\"key\":\"a\",\"value\":\"1\"}"[..], 1), ["mark", "1 a=1", "end 1"]);
-        assert_eq!(all(&b"a\t1\n\xef\xbb\xbfb\t2"[..], 1), ["1 a=1", "2 \u{feff}b=2", "end 2"], "elsewhere it is a part");
+        assert_eq!(all(SlowReader(b"\xef\xbb\xbfa\t1\nb\t2\n"), 1), ["mark", "1 a=1", "2 b=2", "end 2"]);
+        assert_eq!(all(&b"\xef\xbb\xbf{\"key\":\"a\",\"value\":\"1\"}\n"[..], 1), ["mark", "1 a=1", "end 1"]);
+        assert_eq!(all(&b"a\t1\n\xef\xbb\xbfb\t2\n"[..], 1), ["1 a=1", "2 \u{feff}b=2", "end 2"], "elsewhere it is a part");
         for utf_16 in [&b"\xff\xfea\0\t\x001\0"[..], b"\xfe\xff\0a\0\t\x001"] {
             let said = all(SlowReader(utf_16), 3);
             assert!(said.len() == 1 && said[0].starts_with("1 this text is UTF-16") && said[0].contains("iconv"), "{said:?}");
@@ -192,7 +213,7 @@ mod tests {
 
     #[test]
     fn skipped_lines_are_counted_and_not_parsed() {
-        let input = b"not a pair\na\t1\nb\t2";
+        let input = b"not a pair\na\t1\nb\t2\n";
         assert_eq!(all(SlowReader(input), 3), ["3 b=2", "end 3"]);
         assert_eq!(all(SlowReader(input), 4), ["end 3"]);
         assert_eq!(all(SlowReader(b"not a pair"), 9), ["end 1"]);
@@ -205,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_reader_signals_every_batch_and_sends_the_end_last() {
-        let reader = LineReader::new(&b"a\t1\n"[..], 1).unwrap();
+        let reader = LineReader::new(|| Ok((&b"a\t1\n"[..], Vec::new())), 1).unwrap();
         let mut came = Vec::new();
         while came.len() < 3 {
             match reader.next() {

@@ -2,14 +2,14 @@
 //!
 //! A line is a key, a tab, and a value up to the line feed: any bytes, no escapes. If a pair does not fit this format (a key with a tab or a line
 //! feed, or beginning with `{` or a byte order mark; a value with a line feed), the line is a JSON document. So is any line that begins with `{`: it
-//! has `key` or `key_b64`, `value` or `value_b64`, and perhaps `version`, as in `scan -o json`, which is ignored.
+//! has `key` or `key_b64`, `value` or `value_b64`, and perhaps `version`, as in `scan -o json`, which is ignored. With `remaining_ms` the key gets
+//! a lease of its own for that time.
 
 use std::io::{self, Write};
 
-use clerk::Item;
-use serde::Deserialize;
-use wire::Op;
-use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
+use serde::{Deserialize, Serialize};
+use wire::limits::{KEY_LEN_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_LEN_MAX};
+use wire::{NewLease, Op};
 
 use crate::byte_order_mark;
 use crate::json;
@@ -21,12 +21,43 @@ pub(crate) const LINE_LEN_MAX: usize = 6 * (KEY_LEN_MAX + VALUE_LEN_MAX) + 1024;
 pub(crate) struct Pair {
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
+    /// The time until the key expires.
+    pub(crate) remaining_ms: Option<u64>,
+}
+
+impl Pair {
+    /// A pair that does not expire. Fails with the reason if it cannot be stored.
+    pub(crate) fn new(key: Vec<u8>, value: Vec<u8>) -> Result<Pair, String> {
+        match (Op::Put { key: &key, value: &value }).validate() {
+            Ok(()) => Ok(Pair { key, value, remaining_ms: None }),
+            Err(_) if key.is_empty() => Err("the key is empty".into()),
+            Err(_) if key.len() > KEY_LEN_MAX => Err(format!("the key is longer than {KEY_LEN_MAX} bytes")),
+            Err(_) => Err(format!("the value is longer than {VALUE_LEN_MAX} bytes")),
+        }
+    }
+
+    /// The write that stores its value under this key.
+    pub(crate) fn put<'a>(&'a self, key: &'a [u8]) -> Op<'a> {
+        let value = &self.value;
+        match self.remaining_ms.map(|ms| ms.clamp(TTL_MS_MIN, TTL_MS_MAX)) {
+            Some(ttl_ms) => Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value },
+            None => Op::Put { key, value },
+        }
+    }
 }
 
 /// Writes a pair as a line that `parse` reads back.
-pub(crate) fn write(out: &mut Vec<u8>, item: &Item) -> io::Result<()> {
-    let Item { key, value, .. } = item;
-    if key.starts_with(b"{")
+pub(crate) fn write(out: &mut Vec<u8>, key: &[u8], value: &[u8], remaining_ms: Option<u64>) -> io::Result<()> {
+    #[derive(Serialize)]
+    struct Expiring<'a> {
+        #[serde(flatten)]
+        pair: json::Pair<'a>,
+        remaining_ms: u64,
+    }
+    if let Some(remaining_ms) = remaining_ms {
+        serde_json::to_writer(&mut *out, &Expiring { pair: json::Pair::new(key, Some(value)), remaining_ms })?;
+    } else if key.starts_with(b"{")
+        || backup::is_backup(key)
         || byte_order_mark::is_at_beginning(key)
         || key.iter().any(|byte| matches!(byte, b'\t' | b'\n'))
         || value.contains(&b'\n')
@@ -42,20 +73,14 @@ pub(crate) fn write(out: &mut Vec<u8>, item: &Item) -> io::Result<()> {
 
 /// Parses a line without its line feed.
 pub(crate) fn parse(line: &[u8]) -> Result<Pair, String> {
-    let pair = if line.starts_with(b"{") { parse_document(line)? } else { parse_tabbed(line)? };
-    match (Op::Put { key: &pair.key, value: &pair.value }).validate() {
-        Ok(()) => Ok(pair),
-        Err(_) if pair.key.is_empty() => Err("the key is empty".into()),
-        Err(_) if pair.key.len() > KEY_LEN_MAX => Err(format!("the key is longer than {KEY_LEN_MAX} bytes")),
-        Err(_) => Err(format!("the value is longer than {VALUE_LEN_MAX} bytes")),
-    }
+    if line.starts_with(b"{") { parse_document(line) } else { parse_tabbed(line) }
 }
 
 fn parse_tabbed(line: &[u8]) -> Result<Pair, String> {
     let Some(tab) = line.iter().position(|byte| *byte == b'\t') else {
         return Err("no tab between key and value".into());
     };
-    Ok(Pair { key: line[..tab].to_vec(), value: line[tab + 1..].to_vec() })
+    Pair::new(line[..tab].to_vec(), line[tab + 1..].to_vec())
 }
 
 #[derive(Deserialize)]
@@ -65,6 +90,8 @@ struct Document {
     key_b64: Option<String>,
     value: Option<String>,
     value_b64: Option<String>,
+    remaining_ms: Option<u64>,
+    lease: Option<u64>,
     /// As in a dump.
     #[serde(rename = "version")]
     _version: Option<u64>,
@@ -76,7 +103,10 @@ fn parse_document(line: &[u8]) -> Result<Pair, String> {
     // serde_json adds "at line 1 column N", but this is not line 1.
     let document: Document = serde_json::from_slice(line).map_err(|error| error.to_string().replace(" at line 1 column ", " at byte "))?;
     let (key, value) = (json::bytes("key", document.key, document.key_b64)?, json::bytes("value", document.value, document.value_b64)?);
-    Ok(Pair { key, value })
+    if document.lease.is_some() && document.remaining_ms.is_none() {
+        return Err("it has a lease, but no remaining_ms".into());
+    }
+    Ok(Pair { remaining_ms: document.remaining_ms, ..Pair::new(key, value)? })
 }
 
 #[cfg(test)]
@@ -86,12 +116,12 @@ mod tests {
     use super::*;
 
     fn pair(key: &[u8], value: &[u8]) -> Pair {
-        Pair { key: key.to_vec(), value: value.to_vec() }
+        Pair { key: key.to_vec(), value: value.to_vec(), remaining_ms: None }
     }
 
     fn written(key: &[u8], value: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
-        write(&mut out, &Item { key: key.to_vec(), value: value.to_vec(), version: 3, modified: raft::Index(1), lease: None }).unwrap();
+        write(&mut out, key, value, None).unwrap();
         out
     }
 

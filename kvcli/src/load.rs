@@ -1,21 +1,22 @@
 //! `kvcli load`: makes many writes in one session, 64 at a time, and reports exactly which are done.
 
 mod args; // its options
-mod converted; // CSV, and the output of etcdctl and redis-cli
+mod converted; // other formats as lines
+mod exports; // the JSON documents of etcd and Consul
+mod format; // recognises the format
 mod redis; // the strings that redis-cli prints
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fs::File;
-use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt;
+use std::io;
 
 use anyhow::Context;
-use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Op, Token};
+use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Token};
 use nix::sys::signal::Signal;
+use text::Progress;
 use wire::limits::SESSION_WINDOW;
 
 pub(crate) use self::args::LoadArgs;
-use self::converted::Converted;
+use crate::backups;
 use crate::byte_order_mark;
 use crate::calls;
 use crate::escape::escape;
@@ -24,7 +25,6 @@ use crate::interrupts::Interrupts;
 use crate::line_reader::{Line, LineReader, ReaderMessage};
 use crate::lines::Pair;
 use crate::output::{self, say};
-use crate::progress::Progress;
 use crate::settings::{Settings, clerk, finish_line};
 
 /// Lines in flight: the window of a session.
@@ -32,30 +32,33 @@ const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;
 
 pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> {
     let mut progress = Progress::begin();
-    let input: Box<dyn Read + Send> = match &args.file {
-        Some(path) if !args.reads_stdin() => {
-            let cannot = || format!("cannot read {}", escape(path.as_os_str().as_bytes()));
-            Box::new(File::open(path).with_context(cannot).map_err(Failure::Local)?)
-        }
-        _ => Box::new(io::stdin()),
-    };
-    let input: Box<dyn Read + Send> = match &args.csv {
-        Some((key, value)) => Box::new(Converted::csv(input, key.clone(), value.clone())),
-        None if args.etcd => Box::new(Converted::etcd(input)),
-        None if args.redis => Box::new(Converted::redis(input)),
-        None => input,
-    };
+    let (input, options) = (backups::open(args.path())?, args.clone());
     let interrupts = Interrupts::catch()?; // block the signals before starting another thread
-    let reader = LineReader::new(input, args.from_line).context("cannot begin to read").map_err(Failure::Local)?;
+    let reader =
+        LineReader::new(move || format::open(input, &options), args.from_line).context("cannot begin to read").map_err(Failure::Local)?;
     let mut clerk = clerk(settings)?;
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     clerk.watch_descriptor(&*reader.bell).map_err(plainly)?;
     clerk.hold_session();
     let fence = settings.resume.map(|token| Fence { token, first: None });
     let outcomes = LineOutcomes::new(args.from_line);
-    let mut load = Load { clerk: &mut clerk, reader, settings, queue: VecDeque::new(), outcomes, fence, end: None };
+    let mut load = Load {
+        clerk: &mut clerk,
+        reader,
+        settings,
+        prefix: args.prefix(),
+        expiring: 0,
+        queue: VecDeque::new(),
+        outcomes,
+        fence,
+        end: None,
+    };
     let interrupted = load.run(&interrupts, &mut progress);
     progress.clear();
+    if load.expiring > 0 {
+        let warning = "each gets a new lease of its own, which its old holder does not renew";
+        output::warn(settings.mode, &format!("{} keys had a lease: {warning}", load.expiring));
+    }
     load.clerk.unwatch_descriptor(&*load.reader.bell).map_err(plainly)?;
     load.clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     let left = load.clerk.leave_session(load.outcomes.next_digest());
@@ -75,11 +78,14 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         Some(why) => {
             let unsettled = unsettled.map(|token| {
                 let line = finish_line(settings, &token, &format!("load {}--from-line {}", args.repeat_input(), done + 1));
-                Unsettled { token, line, reads_stdin: args.reads_stdin() }
+                Unsettled { token: Box::new(token), line, reads_stdin: args.reads_stdin() }
             });
             Err(Failure::Lines { done, unsettled, why: Box::new(why) })
         }
         None => {
+            if lines == 0 && args.from_line == 1 && !args.prefix().is_empty() {
+                output::warn(settings.mode, &format!("no key of the input begins with {}", escape(args.prefix())));
+            }
             say(|out| output::loaded(out, settings.mode, lines, position))?;
             Ok(output::summary(&mut io::stderr(), settings.mode, &output::rate(lines, progress.elapsed()))?)
         }
@@ -90,6 +96,10 @@ struct Load<'a> {
     clerk: &'a mut Driver,
     reader: LineReader,
     settings: &'a Settings,
+    /// Other keys are skipped.
+    prefix: &'a [u8],
+    /// Keys that were sent with a lease.
+    expiring: u64,
     /// Lines that were read and not sent.
     queue: VecDeque<Line>,
     outcomes: LineOutcomes,
@@ -147,6 +157,7 @@ impl Load<'_> {
                     self.queue.clear();
                     self.end = Some(Err(Failure::Usage(format!("line {}: {why}", line.number))));
                 }
+                Ok(pair) if !pair.key.starts_with(self.prefix) => self.outcomes.last = line.number,
                 Ok(pair) if self.outcomes.busy.contains(&pair.key) => {
                     self.queue.push_front(Line { number: line.number, pair: Ok(pair) });
                     return;
@@ -158,7 +169,7 @@ impl Load<'_> {
 
     fn begin(&mut self, number: u64, pair: Pair) {
         let first = self.fence.is_some().then(|| pair.clone());
-        let ask = Ask::from(Op::Put { key: &self.settings.namespace.key(&pair.key), value: &pair.value });
+        let ask = Ask::from(pair.put(&self.settings.namespace.key(&pair.key)));
         let digest = Token::digest_of(&ask).unwrap_or_default();
         let call = match &mut self.fence {
             None => self.clerk.submit(ask, self.settings.timeout),
@@ -173,6 +184,7 @@ impl Load<'_> {
                 return;
             }
         };
+        self.expiring += u64::from(pair.remaining_ms.is_some());
         self.outcomes.begin(call, Sent { number, key: pair.key, digest });
     }
 
@@ -199,6 +211,7 @@ impl Load<'_> {
         match self.reader.next() {
             None => return false,
             Some(ReaderMessage::Lines(lines)) => self.queue.extend(lines),
+            Some(ReaderMessage::Warning(warning)) => output::warn(self.settings.mode, &warning),
             Some(ReaderMessage::SkippedMark) => {
                 let _ = output::summary(&mut io::stderr(), self.settings.mode, byte_order_mark::SKIPPED); // ignore errors of stderr
             }
@@ -232,7 +245,7 @@ struct Sent {
 #[derive(Debug)]
 struct LineOutcomes {
     first: u64,
-    /// The last line that was sent.
+    /// The last line that was sent or skipped.
     last: u64,
     in_flight: BTreeMap<CallNumber, Sent>,
     /// The keys of lines in flight.

@@ -188,6 +188,7 @@ mod tests {
             }
         }
         let token = clerk::Token {
+            origin: None,
             purpose: clerk::Purpose::Write,
             cluster_id: raft::ClusterId(1),
             session: wire::SessionId(2),

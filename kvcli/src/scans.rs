@@ -6,9 +6,8 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 
 use clerk::{Answer, Ask, ClerkError, Item, Range};
-use raft::ClusterId;
 
-pub(crate) use self::pages::Scan;
+use self::pages::Scan;
 use crate::calls;
 use crate::cli::{Mode, RangeArgs, ScanArgs};
 use crate::escape::escape;
@@ -27,10 +26,20 @@ pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
 /// `kvcli dump`. The last line on standard error proves that it is complete.
 pub(crate) fn dump(stale: bool, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, false);
+    let mut leased = 0;
     let dumped = stream(Range { stale, ..Range::default() }, settings, |out, page| match settings.mode {
-        Mode::Plain | Mode::Raw => page.iter().try_for_each(|item| lines::write(out, item)),
+        Mode::Plain | Mode::Raw => {
+            leased += page.iter().filter(|item| item.lease.is_some()).count();
+            page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
+        }
         Mode::Table | Mode::Json | Mode::Jsonl => items.write(out, page),
     })?;
+    if leased > 0 {
+        output::warn(
+            settings.mode,
+            &format!("{leased} keys have a lease, which these lines omit. To load them with it: kvcli dump -o jsonl"),
+        );
+    }
     Ok(output::dumped(&mut io::stderr(), settings.mode, dumped.position, dumped.count)?)
 }
 
@@ -59,7 +68,7 @@ pub(crate) fn stream(
     mut write: impl FnMut(&mut Vec<u8>, &[Item]) -> io::Result<()>,
 ) -> Result<Streamed, Failure> {
     let stale = range.stale;
-    begin(range, settings, |scan, _, interrupts| {
+    begin(range, settings, |scan, interrupts| {
         if stale {
             output::age(&mut io::stderr(), settings.mode, scan.position(), scan.age_ms())?;
         }
@@ -72,12 +81,8 @@ pub(crate) fn stream(
     })
 }
 
-/// Reads the first page, and passes the scan and the id of its cluster to `go_on`. Meanwhile signals are caught.
-pub(crate) fn begin<T>(
-    range: Range,
-    settings: &Settings,
-    go_on: impl FnOnce(Scan<'_>, ClusterId, &Interrupts) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+/// Reads the first page, and passes the scan to `go_on`. Meanwhile signals are caught.
+fn begin<T>(range: Range, settings: &Settings, go_on: impl FnOnce(Scan<'_>, &Interrupts) -> Result<T, Failure>) -> Result<T, Failure> {
     let mut clerk = clerk(settings)?;
     let Answer::Page { page, next } = calls::run(&mut clerk, Ask::Scan(settings.namespace.range(range)), settings, |_| String::new())?
     else {
@@ -85,8 +90,7 @@ pub(crate) fn begin<T>(
     };
     let interrupts = Interrupts::catch()?;
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
-    let cluster_id = clerk.cluster_id().expect("a server has answered");
-    let done = Scan::new(&mut clerk, page, next).map_err(plainly).and_then(|scan| go_on(scan, cluster_id, &interrupts));
+    let done = Scan::new(&mut clerk, page, next).map_err(plainly).and_then(|scan| go_on(scan, &interrupts));
     clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     done
 }

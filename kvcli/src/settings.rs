@@ -247,7 +247,7 @@ mod tests {
     fn a_token_resumes_only_the_kind_of_command_that_printed_it() {
         let text = |purpose| {
             let (cluster_id, session, birth_index) = (raft::ClusterId(1), wire::SessionId(2), raft::Index(3));
-            Token { purpose, cluster_id, session, birth_index, seq: 1, op_digest: 4 }.to_string()
+            Token { purpose, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 4 }.to_string()
         };
         let (write, load) = (text(Purpose::Write), text(Purpose::Load));
         let resume = |token: &str, command: &[&str]| settings(&[command, &["--resume", token]].concat(), &[]);

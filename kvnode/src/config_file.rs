@@ -57,8 +57,8 @@ impl ConfigFile {
     /// Makes the value in the file, if there is one, the default of this flag.
     pub(crate) fn complete(&self, flag: Arg) -> Arg {
         match flag.get_long().and_then(|key| self.settings.get(key)) {
-            Some(setting) => flag.required(false).default_values(&setting.values),
-            None => flag,
+            Some(setting) if !flags::is_overridden(&flag) => flag.required(false).default_values(&setting.values),
+            _ => flag,
         }
     }
 

@@ -173,6 +173,7 @@ impl Outcome {
             | Reply::Status(_)
             | Reply::Members { .. }
             | Reply::Page(_)
+            | Reply::Backup(_)
             | Reply::Changed { .. }
             | Reply::Transferred { .. }
             | Reply::Changes { .. }

@@ -9,7 +9,7 @@ use flags::{Cluster, DevArgs, Tuning};
 
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::init::{lock, read_identity, wanted};
-use crate::run::{Addresses, End, serve};
+use crate::run::{Addresses, End, reachable, serve};
 use crate::settings::check_tuning;
 use crate::signals::{OnHangup, Signals};
 use crate::state::members::first_entry;
@@ -22,10 +22,6 @@ const PEER_ADDR: &str = "127.0.0.1:7217";
 pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
     let signals = Signals::block(OnHangup::Stop).or_exit(Exit::Internal, || "cannot block signals")?;
     let address = |text: &str| text.parse::<Address>().map_err(|error| Exit::Internal.with_message(error));
-    if args.listen_client.is_wildcard() {
-        let message = format!("--listen-client {} listens everywhere: name one address of this machine", args.listen_client);
-        return Err(Exit::Config.with_message(message));
-    }
     // Dropping it deletes the directory.
     let (_temporary, dir) = match &args.data_dir {
         Some(dir) => (None, dir.clone()),
@@ -64,10 +60,11 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
         advertise_http: None,
         seeds: Vec::new(),
     };
-    let tuning = Tuning { logging: args.logging.clone(), ..Tuning::default() };
+    let tuning = Tuning { logging: args.logging.clone(), insecure: args.insecure, ..Tuning::default() };
     check_tuning(&tuning)?;
     let kept = if args.data_dir.is_some() { "" } else { ", gone when this ends" };
     let end = serve(&dir, &identity, &addresses, &tuning, signals, |clients| {
+        let clients = reachable(clients);
         say(format_args!("one node at {clients}, data in {}{kept}. Try:\n  kvcli --endpoints {clients} put hello world", dir.display()));
     })?;
     if let End::Damaged(failure) = end { Err(failure) } else { Ok(()) }

@@ -63,3 +63,9 @@ pub(crate) fn say(line: impl fmt::Display) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout(), "{line}");
 }
+
+/// Prints a warning of an offline command to stderr.
+pub(crate) fn warn(line: impl fmt::Display) {
+    use std::io::Write;
+    let _ = writeln!(std::io::stderr(), "kvnode: warning: {line}");
+}

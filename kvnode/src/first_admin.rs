@@ -18,14 +18,15 @@ const FILE: &str = "first-admin";
 const TOKEN_LEN_MIN: usize = 32;
 
 /// Keeps the hash of the token in `file` for the first start. If there is no such file, it is made, with a new token.
-pub(crate) fn keep(dir: &Path, file: &Path) -> Result<(), Failure> {
+pub(crate) fn keep(dir: &Path, file: &Path) -> Result<TokenHash, Failure> {
     let token = read_or_make(file)?;
     let path = dir.join(FILE);
     let written = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path).and_then(|mut kept| {
         kept.write_all(HEXLOWER.encode(&token.hash().0).as_bytes())?;
         kept.sync_all()
     });
-    written.or_exit(Exit::Io, || format!("cannot write {}", path.display()))
+    written.or_exit(Exit::Io, || format!("cannot write {}", path.display()))?;
+    Ok(token.hash())
 }
 
 fn read_or_make(file: &Path) -> Result<AccessToken, Failure> {

@@ -14,6 +14,9 @@ use crate::join::invitation;
 use crate::server::Certificates;
 use crate::state::members::first_entry;
 
+/// A file that exists in a data directory while `kvnode restore` writes to it. No node starts there, so the restore can always be repeated.
+pub(crate) const RESTORING: &str = "restoring";
+
 pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let Some(cluster) = &args.cluster else { return join(args) };
@@ -22,7 +25,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     if let Some(present) = read_identity(dir, &mut disk)? {
         return compare(dir, &present, &identity);
     }
-    args.admin_token_file.iter().try_for_each(|file| first_admin::keep(dir, file))?;
+    args.admin_token_file.iter().try_for_each(|file| first_admin::keep(dir, file).map(drop))?;
     if write(dir, &mut disk, &identity, Some(&first_entry(&identity.members)))? {
         say(format_args!("initialised {} as {}", dir.display(), description(&identity)));
         return Ok(());
@@ -78,7 +81,7 @@ pub(crate) fn create_disk(dir: &Path) -> Result<RealDisk, Failure> {
 }
 
 /// Returns false if another `init` was faster.
-fn write(dir: &Path, disk: &mut RealDisk, identity: &Identity, first_entry: Option<&[u8]>) -> Result<bool, Failure> {
+pub(crate) fn write(dir: &Path, disk: &mut RealDisk, identity: &Identity, first_entry: Option<&[u8]>) -> Result<bool, Failure> {
     let _lock = lock(dir)?;
     let outcome = match first_entry {
         Some(first_entry) => data::init(disk, identity, first_entry),
@@ -97,6 +100,10 @@ pub(crate) fn open_disk(dir: &Path) -> Result<RealDisk, Failure> {
 }
 
 pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<Identity>, Failure> {
+    if dir.join(RESTORING).exists() {
+        let _lock = lock(dir)?;
+        return Err(Exit::Config.with_message(format!("{}: `kvnode restore` was interrupted; run it again", dir.display())));
+    }
     if let Err(IdentityError::Unfinished) = data::read_identity(disk) {
         let _lock = lock(dir)?;
         data::finish_replacement(disk).or_exit(Exit::Io, || format!("cannot finish `kvnode recover` in {}", dir.display()))?;
@@ -139,7 +146,7 @@ pub(crate) fn wanted(cluster: &Cluster, name: &str, token: &str) -> Result<Ident
     Ok(Identity { cluster_id, node, name: name.to_owned(), disk_id: new_disk_id()?, members })
 }
 
-fn new_disk_id() -> Result<DiskId, Failure> {
+pub(crate) fn new_disk_id() -> Result<DiskId, Failure> {
     random_id().map(DiskId)
 }
 
@@ -149,11 +156,18 @@ pub(crate) fn random_id() -> Result<u128, Failure> {
     Ok(u128::from_le_bytes(id))
 }
 
-/// The directory is initialised already: succeeds if the arguments are the same.
+/// The directory is initialised already: succeeds if the arguments are the same, or no longer matter.
 fn compare(dir: &Path, present: &Identity, wanted: &Identity) -> Result<(), Failure> {
     let differences = differences(present, wanted);
     if differences.is_empty() {
         say(format_args!("{} is already initialised as {}", dir.display(), description(present)));
+        return Ok(());
+    }
+    // Members change, and a restore makes another cluster, while the command of a machine stays the same.
+    let has_joined = present.node.0 > present.members.len() as u64;
+    let has_state = data::has_state(&mut open_disk(dir)?).or_exit(Exit::Io, || format!("cannot read {}", dir.display()))?;
+    if present.name == wanted.name && (has_joined || has_state) {
+        say(format_args!("{} is already initialised as {}. It keeps its cluster and its members", dir.display(), description(present)));
         return Ok(());
     }
     Err(Exit::Config.with_message(format!(

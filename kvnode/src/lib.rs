@@ -32,6 +32,8 @@ mod dev; // `kvnode dev`
 mod dump; // `kvnode dump`
 mod exit; // exit codes
 mod first_admin; // `--admin-token-file`
+mod first_position; // where a restored or recovered cluster begins
+mod first_start; // `kvnode run` with an empty directory
 mod init; // `kvnode init`
 mod join; // `kvnode init --join`
 mod journal; // log lines for systemd, with fields

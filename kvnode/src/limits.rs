@@ -170,6 +170,9 @@ pub const WATCH_COUNTED_US: u64 = 100_000;
 /// Bytes of keys and values in one page of a scan, unless a single item is larger. Small enough to be read within a turn of the event loop.
 pub const PAGE_BYTES_MAX: usize = 256 << 10;
 
+/// Backups that are read at the same time. Each may keep as many old values as the node has data.
+pub const BACKUPS_MAX: usize = 3;
+
 /// Open scans of all clients.
 pub const SCANS_MAX: usize = 256;
 
@@ -195,10 +198,6 @@ pub const SNAPSHOT_PACE_SHORT: u64 = 8;
 
 /// Bytes in an ordinary slice of a snapshot. It takes a fraction of a millisecond to encode, and one or two to write.
 pub const SLICE_BYTES_MAX: usize = 256 << 10;
-
-/// A restored cluster begins so many positions after its backup. The old cluster may have gone on after that, but not so far: at 30,000 writes per second
-/// this takes a year. So no position of the old cluster is one of the new, and a client that watches from there is told that changes are missing.
-pub const RESTORED_POSITIONS: u64 = 1_000_000_000_000;
 
 /// A state smaller than this many slices is written in one long slice.
 pub const SMALL_STATE_SLICES: usize = 4;

@@ -28,10 +28,11 @@ const REQUEST_MAX: Duration = Duration::from_secs(1);
 const TELL_EVERY_US: u32 = 60_000_000;
 
 pub(crate) struct Loading {
-    clients: TcpListener,
+    clients: Option<TcpListener>,
     http: Option<TcpListener>,
     certificates: Option<Certificates>,
-    message: String,
+    /// Why the node does not serve.
+    pub(crate) message: String,
     probes: Vec<Probe>,
     /// Closing a connection with unread input would send a reset, and its answer could be lost.
     answered: VecDeque<Socket<TcpStream>>,
@@ -49,14 +50,14 @@ struct Probe {
 impl Loading {
     /// The listening sockets for clients and for HTTP, in non-blocking mode. With TLS only HTTP gets a reason: other connections just end.
     pub(crate) fn begin(
-        clients: &impl AsFd,
+        clients: Option<&impl AsFd>,
         http: Option<&impl AsFd>,
         name: &str,
         certificates: Option<Certificates>,
     ) -> io::Result<Loading> {
         let copy = |socket: BorrowedFd<'_>| socket.try_clone_to_owned().map(TcpListener::from);
         Ok(Loading {
-            clients: copy(clients.as_fd())?,
+            clients: clients.map(|clients| copy(clients.as_fd())).transpose()?,
             http: http.map(|http| copy(http.as_fd())).transpose()?,
             certificates,
             message: format!("{name} is loading its data"),
@@ -75,7 +76,8 @@ impl Loading {
         answer
     }
 
-    fn answer(&mut self) {
+    /// Answers those who wait, if that is due.
+    pub(crate) fn answer(&mut self) {
         let now = Instant::now();
         if now < self.answer_at {
             return;
@@ -90,11 +92,12 @@ impl Loading {
     }
 
     fn refuse_clients(&mut self) {
+        let Some(clients) = &self.clients else { return };
         let mut refusal = Vec::new();
         if self.certificates.is_none() {
             wire::encode_refused(&Refused { reason: RefusedReason::Loading, message: self.message.clone() }, &mut refusal);
         }
-        for client in accept(&self.clients, CONNECTIONS_MAX) {
+        for client in accept(clients, CONNECTIONS_MAX) {
             self.send(Socket::Plain(client), &refusal);
         }
     }
@@ -168,7 +171,7 @@ mod tests {
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
         let address = listener.local_addr().unwrap();
-        let loading = Loading::begin(&listener, Some(&http), "n1", None).unwrap();
+        let loading = Loading::begin(Some(&listener), Some(&http), "n1", None).unwrap();
         load_during(loading, || {
             let mut bytes = Vec::new();
             TcpStream::connect(address).unwrap().read_to_end(&mut bytes).unwrap();
@@ -196,7 +199,7 @@ mod tests {
         let certificates = Certificates::load(tls::Files { cert, key, ca }, "n1", false).unwrap();
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
-        let loading = Loading::begin(&listener, Some(&http), "n1", Some(certificates.clone())).unwrap();
+        let loading = Loading::begin(Some(&listener), Some(&http), "n1", Some(certificates.clone())).unwrap();
         load_during(loading, || {
             let mut probe = certificates.client().connect(TcpStream::connect(http.local_addr().unwrap()).unwrap(), "n1").unwrap();
             probe.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();

@@ -42,8 +42,11 @@ static LOG: OnceLock<Log> = OnceLock::new();
 pub(crate) struct Log(Arc<Mutex<Lines>>);
 
 impl Log {
-    /// Starts logging for this process. Call it once.
+    /// Starts logging for this process. Further calls return the same log.
     pub(crate) fn start(node: &str, args: &LogArgs) -> Result<Log, String> {
+        if let Some(log) = LOG.get() {
+            return Ok(log.clone());
+        }
         let log = Log::new(args.log_format);
         log.set_fields(node, "starting", Term(0));
         let subscriber = tracing_subscriber::registry().with(log.clone()).with(args.log.clone());

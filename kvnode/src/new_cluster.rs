@@ -7,14 +7,13 @@ use std::io::Read;
 
 use data::{Disk, Identity, InitError, Options, Store};
 use raft::{EntryId, HardState, Index};
-use wire::image::KeyImage;
-use wire::{Announce, Member, MemberRole};
+use wire::image::Record;
+use wire::{Announce, LEVEL_MAX, Member, MemberRole};
 
 use crate::error::{NodeError, TooOld};
-use crate::limits::{Bounds, RESTORED_POSITIONS, SLICE_BYTES_MAX};
+use crate::limits::{Bounds, SLICE_BYTES_MAX};
 use crate::node::load;
-use crate::state::image::{ImageEncoder, SliceStatus};
-use crate::state::keyspace::Keyspace;
+use crate::state::image::{ImageEncoder, Loading, SliceStatus};
 use crate::state::members::Members;
 use crate::state::{Applied, State};
 
@@ -50,30 +49,40 @@ impl Survivor {
         Ok(Survivor { state, hard_state: HardState { voted_for: None, ..recovered.hard_state } })
     }
 
-    /// Reads a backup.
-    pub fn restored(file: impl Read) -> Result<(Survivor, backup::Summary), backup::Error> {
-        let new_position = |saved: Index| Index(saved.0 + RESTORED_POSITIONS);
-        let mut keyspace = Keyspace::default();
-        let summary = backup::read(file, |saved, image| {
-            // A transaction that checks `unchanged-since` with a position of the old cluster must fail.
-            let is_added = keyspace.restore(&KeyImage { modified: new_position(saved), ..*image }, None);
-            assert!(is_added, "the keys of a backup are in order");
-        })?;
-        let state = State::restored(keyspace, summary.position, new_position(summary.position));
+    /// Reads a backup. `progress` gets the number of bytes that were read so far.
+    pub(crate) fn restored(file: impl Read, progress: impl FnMut(u64)) -> Result<(Survivor, backup::Summary), backup::Error> {
+        let (mut state, mut whole) = (State::default(), None);
+        let accept = |record: Record<'_>| match record {
+            Record::Key(None, key) if whole.is_none() => state.keyspace.restore(&key, None),
+            record => whole.get_or_insert_with(|| Loading::new(LEVEL_MAX)).record(record).is_ok(),
+        };
+        let summary = backup::read(file, accept, progress)?;
+        (state.position.last.index, state.position.time_ms) = (summary.position, summary.cluster_time_ms.unwrap_or(0));
+        if let Some(whole) = whole {
+            state = whole.finish(state.position).map_err(|_| backup::Error::Damaged { offset: summary.bytes })?;
+            state.members = Members::default();
+        }
         Ok((Survivor { state, hard_state: HardState::default() }, summary))
     }
 
     /// Whether it can hold data: its cluster was complete once, or it was restored and has never run.
     pub fn has_data(&self) -> bool {
-        self.state.members.formed() || 0 < self.state.keyspace.key_count()
+        self.state.members.formed() || 0 < self.state.keyspace.key_count() || !self.state.users.is_empty()
     }
 
     /// Replaces everything in the directory. `new` names one member, this one. Returns the last entry that the new cluster has.
-    pub fn found_cluster(self, disk: &mut dyn Disk, new: &Identity) -> Result<EntryId, InitError> {
+    /// `progress` gets the number of bytes that were written so far, and an estimate of all.
+    pub fn found_cluster(self, disk: &mut dyn Disk, new: &Identity, mut progress: impl FnMut(u64, u64)) -> Result<EntryId, InitError> {
         let Survivor { mut state, hard_state } = self;
         state.members = only_member(&state.members, new);
         let (position, mut image) = (state.position, ImageEncoder::begin(&mut state));
-        let content = |out: &mut Vec<u8>| image.slice(&mut state, SLICE_BYTES_MAX, out) == SliceStatus::More;
+        let (mut done, total) = (0, state.image_len_max());
+        let content = |out: &mut Vec<u8>| {
+            let status = image.slice(&mut state, SLICE_BYTES_MAX, out);
+            done += out.len() as u64;
+            progress(done, total);
+            status == SliceStatus::More
+        };
         data::replace(disk, new, hard_state, position, content)?;
         Ok(position.last)
     }

@@ -37,6 +37,8 @@ pub struct Node {
     /// As in `NodeSetup`.
     pub(crate) unreached: Vec<NodeId>,
     /// As in `NodeSetup`.
+    pub(crate) settings: Vec<String>,
+    /// As in `NodeSetup`.
     pub(crate) audit_stalled: bool,
     /// A peer has said that this node is no member any more.
     is_told_of_removal: bool,
@@ -104,6 +106,7 @@ impl Node {
             unreached: Vec::new(),
             audit_stalled: false,
             is_told_of_removal: false,
+            settings: Vec::new(),
         })
     }
 
@@ -120,6 +123,7 @@ impl Node {
         let (election_ticks, has_leader) = (self.replica.config.election_ticks, self.leader().is_some());
         self.replica.announcements.tick(&self.state.members, ticks, election_ticks, has_leader);
         self.requests.scans.close_idle(&mut self.state.keyspace, &self.replica.config.bounds, now_us);
+        self.requests.backups.close_idle(&mut self.state, &self.replica.config.bounds, now_us);
         self.state.free_some();
         self.role_may_have_changed();
         self.replica.announce_members(&self.state.members);
@@ -294,6 +298,7 @@ impl Node {
             applied_index: self.state.last_applied().index,
             leader: self.leader(),
             members: self.members().addresses(),
+            origin: self.origin(),
             version: self.replica.config.version.clone(),
         }
     }
@@ -322,6 +327,9 @@ impl Node {
     pub fn invite(&self, name: &str) -> Result<Invitation, Refused> {
         let (members, cluster_id) = (self.members(), self.replica.config.identity.cluster_id);
         let refuse = |reason, message| Err(Refused { reason, message });
+        if !members.formed() && !members.contains(self.replica.id()) {
+            return refuse(RefusedReason::Loading, "this node has just joined, and does not know the members yet".to_owned());
+        }
         let Some(node) = members.named(name) else {
             return refuse(
                 RefusedReason::NotAMember,
@@ -330,7 +338,7 @@ impl Node {
         };
         if !members.formed() {
             return refuse(
-                RefusedReason::NotAMember,
+                RefusedReason::Fresh,
                 "this cluster was never complete: `kvnode init --cluster` makes its first members".to_owned(),
             );
         }
@@ -349,6 +357,14 @@ impl Node {
     pub fn is_new(&self) -> bool {
         let raft = &self.replica.raft;
         raft.log().last_index() <= Index(1) && raft.hard_state() == HardState::default()
+    }
+
+    /// Whether this node is new, and the greeting shows that another of its first members belongs to a cluster which has added a member at this
+    /// address. That happens after a restore, if all other machines run `kvnode init` as on their first day.
+    pub(crate) fn is_expected_by(&self, hello: &PeerHello) -> bool {
+        let members = self.members();
+        let is_listed = members.named(&hello.name).is_some_and(|id| members.peer_addr(id) == hello.peer_addr);
+        self.is_new() && is_listed && hello.to.is_some_and(|to| !members.contains(to))
     }
 
     /// Prepares a stop: hands leadership to another voter, for two election timeouts at most, and finishes a repair. Returns whether to wait and call it

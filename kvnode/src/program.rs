@@ -34,7 +34,7 @@ fn run_command() -> Result<ExitCode, Failure> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let file = ConfigFile::named_by(&arguments)?;
     let matches = flags::definition(|flag| file.complete(flag)).try_get_matches_from(arguments);
-    let (matches, cli) = match matches.and_then(|matches| Cli::from_arg_matches(&matches).map(|cli| (matches, cli))) {
+    let (matches, mut cli) = match matches.and_then(|matches| Cli::from_arg_matches(&matches).map(|cli| (matches, cli))) {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() && logging::is_journal() => {
             return Err(Exit::Usage.with_message(error.to_string().trim_start_matches("error: ")));
@@ -47,7 +47,8 @@ fn run_command() -> Result<ExitCode, Failure> {
     };
     if let Some(flags) = run_flags(&matches) {
         settings::check(flags, &file)?;
-        match &cli.command {
+        match &mut cli.command {
+            Some(Command::Run(args)) => args.tuning.reported = settings::reported(flags, &file),
             Some(Command::Config(ConfigCommand::Check)) => {
                 settings::check_certificates(flags)?;
                 settings::say_valid(&file);

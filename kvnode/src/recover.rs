@@ -2,15 +2,18 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use address::Address;
-use data::{Identity, InitialMember, LockGuard, RealDisk, Recovered};
+use data::{Identity, InitError, InitialMember, LockGuard, RealDisk, Recovered};
 use flags::RecoverArgs;
-use raft::{ClusterId, DiskId, EntryId, NodeId};
+use raft::{ClusterId, DiskId, EntryId, Index, NodeId};
+use text::Progress;
 use wire::LEVEL_MAX;
 
 use crate::apply_trace::ApplyTrace;
-use crate::exit::{Exit, Failure, OrExit, say};
+use crate::exit::{Exit, Failure, OrExit, say, warn};
+use crate::first_position;
 use crate::init::{description, lock, open_disk, random_id};
 use crate::limits::Bounds;
 use crate::new_cluster::Survivor;
@@ -19,7 +22,7 @@ use crate::run::{existing_identity, load_failure, open_failure};
 pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failure> {
     match (&args.new_cluster, args.data_dir.as_slice()) {
         (None, dirs) => compare(dirs),
-        (Some((name, address)), [dir]) => make_cluster(dir, name, address, args.apply_trace.as_deref()),
+        (Some((name, address)), [dir]) => make_cluster(dir, name, address, args),
         (Some(_), _) => {
             let message = "--new-cluster takes one --data-dir. Without it, the command compares several and names the best";
             Err(Exit::Usage.with_message(message))
@@ -107,10 +110,10 @@ fn advice(best: &Copy<'_>) -> String {
 
 // Making a new cluster.
 
-fn make_cluster(dir: &Path, name: &str, address: &Address, trace: Option<&Path>) -> Result<(), Failure> {
+fn make_cluster(dir: &Path, name: &str, address: &Address, args: &RecoverArgs) -> Result<(), Failure> {
     let (old, _lock) = stopped(dir)?;
     // The last entries may take effect only now.
-    let mut trace = trace.map(ApplyTrace::open).transpose()?;
+    let mut trace = args.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
     let mut traced = Ok(());
     let mut applied = |_: &_, _: &_, applied: &_| {
         if let (Some(trace), Ok(())) = (&mut trace, &traced) {
@@ -127,16 +130,16 @@ fn make_cluster(dir: &Path, name: &str, address: &Address, trace: Option<&Path>)
         return Err(Exit::Config.with_message(message));
     }
     let new = only_member(old.node, name, address)?;
-    let last = survivor
-        .found_cluster(&mut open_disk(dir)?, &new)
-        .map_err(|error| Exit::Io.with_error(anyhow::Error::new(error).context(format!("cannot replace the data in {}", dir.display()))))?;
+    let last = survivor.state.last_applied();
+    let position = first_position::choose(args.position, last.index, Duration::ZERO)?;
+    found(survivor, position, dir, &new)?;
     say(format_args!(
         "{} is now {}, its only member, with everything up to {last}.\n\
          {}\n\
          The old members cannot join: delete their directories before they are used again.",
         dir.display(),
         description(&new),
-        next_steps(dir),
+        next_steps(dir, position),
     ));
     Ok(())
 }
@@ -152,9 +155,29 @@ pub(crate) fn only_member(node: NodeId, name: &str, address: &Address) -> Result
     })
 }
 
-pub(crate) fn next_steps(dir: &Path) -> String {
-    let dir = dir.display();
-    format!("Run it:            kvnode run --data-dir {dir}\nAdd other members: kvcli member add NAME=HOST:PORT")
+/// Writes the first member of a new cluster that begins at `position`. The directory is locked.
+pub(crate) fn found(mut survivor: Survivor, position: Index, dir: &Path, new: &Identity) -> Result<(), Failure> {
+    survivor.state.renumber(position);
+    let mut progress = Progress::begin();
+    let written = survivor.found_cluster(&mut open_disk(dir)?, new, |done, total| progress.show_bytes("writing", done, Some(total)));
+    progress.clear();
+    written.map_err(|error| match error {
+        InitError::LogWithoutIdentity { .. } => Exit::Config.with_message(format!("{}/{error}", dir.display())),
+        error => Exit::Io.with_error(anyhow::Error::new(error).context(format!("cannot write to {}", dir.display()))),
+    })?;
+    warn(
+        "all locks, caches and sessions have ended. Their old holders may act until their TTL is over: wait that long before you start the node",
+    );
+    Ok(())
+}
+
+pub(crate) fn next_steps(dir: &Path, Index(position): Index) -> String {
+    format!(
+        "Positions, fencing tokens and versions continue at {position}. Restart the clients of the old cluster.\n\
+         Run it, with its usual settings: kvnode run --data-dir {}\n\
+         Add other members:               kvcli member add NAME=HOST:PORT",
+        dir.display()
+    )
 }
 
 /// The identity in the directory of a stopped node, which is locked.

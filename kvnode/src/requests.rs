@@ -3,6 +3,7 @@
 
 mod access; // what each client may do
 pub(crate) mod audit; // audit records
+mod backups; // backups that are being read
 mod cached; // writes of keys that clients cache
 mod forwarding; // requests that a follower passes to the leader
 mod members; // requests for the cluster itself
@@ -21,7 +22,7 @@ use std::rc::Rc;
 
 use raft::{ClusterId, Index, ProposeError, ReadError};
 use wire::command::{Command, Op};
-use wire::hello::{Refused, Welcome};
+use wire::hello::{Origin, Refused, Welcome};
 use wire::limits::{CHANGED_VALUES_LEN_MAX, KEYS_LEN_MAX, LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
     Author, BusyReason, CallId, ClaimState, Credentials, Item, KeyWrite, LeaseOp, LeaseStatus, LockClaim, LockOp, OWNERS_LEVEL, Page,
@@ -104,6 +105,8 @@ impl Node {
             Request::WaitLock { name, token, wait_ms, unused } => self.wait_lock(id, (name.into(), token), wait_ms, unused),
             Request::Locks { from, after } => self.read(id, ReadQuery::Claims((from.into(), after))),
             Request::Users => self.read(id, ReadQuery::Users),
+            Request::Backup { part: 0 } => self.read(id, ReadQuery::Backup(0)),
+            Request::Backup { part } => self.wait_for_room(id, ReadQuery::Backup(part)),
             Request::Status => Some(Reply::Status(Box::new(self.status()))),
             Request::ChangeMembers { tried_after, change } => self.change_members(id, tried_after, change),
             Request::PinLevel { level } => self.pin_level(id, level),
@@ -447,6 +450,7 @@ impl Node {
                 ReadQuery::Scan(range) => self.open_scan(&read.request, &range, None),
                 ReadQuery::StaleScan(range) => self.open_scan(&read.request, &range, self.requests.staleness.ms(self.replica.clock.now_us)),
                 ReadQuery::Changes(range, since) => self.changes(read.request.account(), &range, since),
+                ReadQuery::Backup(part) => self.requests.backups.part(&mut self.state, client, part, &self.replica.clock),
                 ReadQuery::Page(scan) => self.requests.scans.next(&mut self.state.keyspace, client, scan, &self.replica.clock),
                 ReadQuery::Leases(after) => self.leases(&read.request.caller, after),
                 // Without a leader this node does not hear that others release the lock. Another may.
@@ -566,6 +570,7 @@ impl Node {
             ReadQuery::Value(key) | ReadQuery::StaleValue(key) => 64 + self.state.keyspace.value_len(key),
             ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => self.values_len(keys).min(VALUES_LEN_MAX) + KEYS_LEN_MAX,
             ReadQuery::Claim(_) | ReadQuery::Caller => 64,
+            ReadQuery::Backup(_) => limits::PAGE_BYTES_MAX,
             ReadQuery::Scan(_) | ReadQuery::StaleScan(_) | ReadQuery::Page(_) | ReadQuery::Claims(_) => {
                 self.replica.config.bounds.page_bytes_max
             }
@@ -590,6 +595,7 @@ impl Node {
         self.requests.parked.retain(|(request, _)| request.client != client);
         self.requests.watches.client_gone(client);
         self.requests.cached.client_gone(client);
+        self.requests.backups.close(&mut self.state, client);
         self.requests.reads.client_gone(client);
         self.requests.scans.client_gone(&mut self.state.keyspace, client);
     }
@@ -625,6 +631,18 @@ impl Node {
         !self.state.members.formed() && self.replica.raft.leader().is_none_or(|leader| leader == self.replica.id())
     }
 
+    /// For the greeting of a client.
+    pub(crate) fn origin(&self) -> Origin {
+        if self.members().formed() {
+            return self.members().origin().map_or(Origin::Unknown, Origin::Known);
+        }
+        match self.cannot_serve() {
+            Reply::Unavailable { message } => Origin::Unavailable { message },
+            Reply::Forming { missing } if self.is_forming() => Origin::Forming { missing },
+            _ => Origin::Unavailable { message: "it has not received the state of the cluster yet".to_owned() },
+        }
+    }
+
     fn cannot_serve(&self) -> Reply {
         if let Some(message) = self.replica.announcements.refused.clone() {
             return Reply::Unavailable { message };
@@ -647,6 +665,7 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
         Request::GetStale { .. }
         | Request::GetMany { stale: true, .. }
         | Request::Scan(Scan { stale: true, .. })
+        | Request::Backup { .. }
         | Request::ScanNext { .. } => (Resource::LocalReads, request.content_len()),
         _ => (Resource::Requests, request.content_len()),
     }

@@ -1,7 +1,7 @@
 //! `kvnode run`: starts a node from its directory. Each error message says what to do.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -18,14 +18,13 @@ use wire::{DecodeError, LEVEL_MAX, SessionId};
 use crate::apply_trace::ApplyTrace;
 use crate::audit_log::AuditLog;
 use crate::exit::{Exit, Failure, OrExit};
-use crate::init::{joined, lock, open_disk, read_identity};
-use crate::join::invitation;
+use crate::init::{lock, open_disk, read_identity};
 use crate::loading::Loading;
 use crate::logging::Log;
 use crate::server::{Certificates, Listener, Parts, Server, fatal};
 use crate::settings::exposed;
 use crate::signals::{OnHangup, Signals};
-use crate::{first_admin, logging, memory, notify, port_owner};
+use crate::{first_admin, first_start, logging, memory, notify, port_owner};
 
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
@@ -44,6 +43,9 @@ pub(crate) struct Addresses {
 pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let signals = Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
     let dir = &args.data_dir;
+    if first_start::prepare(args, &signals)?.is_break() {
+        return Ok(());
+    }
     let identity = existing_identity(dir)?;
     let own = identity.members.iter().find(|member| member.id == identity.node);
     let own = own.ok_or_else(|| Exit::Corrupt.with_message(format!("{}/identity: it does not list its own node", dir.display())))?;
@@ -61,7 +63,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     };
     match serve(dir, &identity, &addresses, &args.tuning, signals, |_| {})? {
         End::Stopped => Ok(()),
-        End::Invited(member) => join_anew(dir, &identity, member, &args.tuning),
+        End::Invited(member) if first_start::join_anew(args, &identity, &member)?.is_break() => Ok(()),
+        End::Invited(_) => Err(restart()),
         End::Damaged(failure) => {
             tracing::error!("{failure}; restarting to repair that");
             Err(restart())
@@ -76,7 +79,7 @@ pub(crate) fn existing_identity(dir: &Path) -> Result<Identity, Failure> {
         let init = format!("kvnode init --data-dir {} --name NAME", dir.display());
         Exit::Config.with_message(format!(
             "{} was never initialised; make it a node first: {init} --cluster NAME=HOST:PORT,... for a new cluster, or {init} --join HOST:PORT for a \
-             cluster that runs",
+             cluster that runs. `kvnode run` does either by itself if it has --name and --cluster",
             dir.display()
         ))
     })
@@ -101,8 +104,8 @@ pub(crate) fn serve(
 /// Why a node no longer runs.
 pub(crate) enum End {
     Stopped,
-    /// This member, at this address, says that the cluster has given the place of a lost member to this new disk.
-    Invited((SocketAddr, String)),
+    /// The member with this address and name expects a new disk here, and this one is new.
+    Invited((String, String)),
     /// Only a restart can repair this.
     Damaged(Failure),
 }
@@ -119,23 +122,6 @@ fn advice(dir: &Path, identity: &Identity) -> String {
         false => format!("If a majority runs without it, move the directory away, and {replace}. Otherwise {restore}"),
     };
     format!("Nothing was deleted; `kvnode dump {}` shows what is left. {next}", dir.display())
-}
-
-/// The cluster has given the place of a lost member to this new disk. Its log holds nothing but the first entry, which is the same everywhere, so only the
-/// identity changes. Then this process starts from the beginning.
-fn join_anew(dir: &Path, identity: &Identity, (member, name): (SocketAddr, String), tuning: &Tuning) -> Result<(), Failure> {
-    let member: Address = member.to_string().parse().map_err(|error| Exit::Internal.with_message(error))?;
-    let certificates = Certificates::given(&tuning.tls, &identity.name, tuning.insecure)?;
-    let ask = |tls| invitation(&[(member.clone(), name.clone())], &identity.name, tls);
-    let invitation = match ask(certificates.as_ref().map(Certificates::client)) {
-        Err(_) if tuning.insecure => ask(None)?, // that member may not have TLS yet
-        invitation => invitation?,
-    };
-    let joined = joined(&invitation, &identity.name, identity.disk_id);
-    data::replace_identity(&mut open_disk(dir)?, &joined)
-        .map_err(|error| Exit::Io.with_error(anyhow::Error::new(error).context(format!("cannot write {}/identity", dir.display()))))?;
-    tracing::info!("joins the cluster as node {}", joined.node.0);
-    Err(restart())
 }
 
 /// Replaces this process by a new one with the same arguments. Returns only if that fails.
@@ -183,8 +169,9 @@ pub(crate) fn start(
         tracing::warn!("--insecure: connections without TLS are accepted, and anyone who can connect can read and write everything");
     }
 
-    let loading = Loading::begin(&listeners[0].socket, listeners.get(2).map(|http| &http.socket), &identity.name, certificates.clone())
-        .or_exit(Exit::Io, || "cannot use the listening sockets")?;
+    let loading =
+        Loading::begin(Some(&listeners[0].socket), listeners.get(2).map(|http| &http.socket), &identity.name, certificates.clone())
+            .or_exit(Exit::Io, || "cannot use the listening sockets")?;
     let disk = open_disk(dir)?;
     let loading = loading.between_reads_of(&disk);
     match disk.restrict() {
@@ -225,6 +212,7 @@ pub(crate) fn start(
         bounds: Bounds::default(),
     };
     let mut node = Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
+    node.settings.clone_from(&tuning.reported);
     if audit.is_some() {
         node.keep_audit();
     }
@@ -282,7 +270,7 @@ impl Started {
 }
 
 /// Opens a listening socket and determines the address to announce. `None`: asked to stop while our own name did not resolve.
-fn listen(
+pub(crate) fn listen(
     who: &str,
     listen: &Address,
     advertise: Option<&Address>,
@@ -314,8 +302,17 @@ fn listen(
             return Ok(None);
         }
     };
-    let told_to_connect = advertise.cloned().unwrap_or_else(|| listen.with_port(listener.address.port()));
-    Ok(Some((listener, told_to_connect.to_string())))
+    let announced = match advertise {
+        Some(advertise) => advertise.to_string(),
+        None if listen.is_wildcard() => reachable(listener.address).to_string(), // only `kvnode dev` allows that
+        None => listen.with_port(listener.address.port()).to_string(),
+    };
+    Ok(Some((listener, announced)))
+}
+
+/// Where this machine reaches a listening socket.
+pub(crate) fn reachable(socket: SocketAddr) -> SocketAddr {
+    if socket.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, socket.port()).into() } else { socket }
 }
 
 fn listen_failure(who: &str, listen: &Address, socket: SocketAddr, error: &io::Error) -> Failure {

@@ -32,7 +32,6 @@ mod work_queues; // connections to read, to send on and to close
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
@@ -153,7 +152,7 @@ pub(crate) struct Server {
     watchdog: Watchdog,
     due: Vec<ConnectionAction>,
     /// The cluster has given the place of a lost member to this new disk. This member has said so: its address and name.
-    invited_by: Option<(SocketAddr, String)>,
+    invited_by: Option<(String, String)>,
 }
 
 impl Server {
@@ -240,7 +239,7 @@ impl Server {
     }
 
     /// Runs until a signal or an error stops the node, or until a member invites it to join with its new disk: returns that member.
-    pub(crate) fn run(mut self) -> Result<Option<(SocketAddr, String)>, Failure> {
+    pub(crate) fn run(mut self) -> Result<Option<(String, String)>, Failure> {
         let mut events = Events::with_capacity(POLL_EVENTS_MAX);
         self.update_members(Instant::now());
         self.log_access();
@@ -572,7 +571,7 @@ impl Server {
             && let ConnectionState::Dialled { peer, .. } = connection.state
             && self.node.is_new()
         {
-            self.invited_by = Some((connection.remote, self.links.name(peer).unwrap_or_default().to_owned()));
+            self.invited_by = Some((connection.remote.to_string(), self.links.name(peer).unwrap_or_default().to_owned()));
         }
         tracing::debug!("closed {} ({:?}): {reason}", connection.remote, connection.state);
         if matches!(reason, CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(_))

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use address::Address;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, FromArgMatches as _};
-use flags::{AddressArgs, Tuning};
+use flags::{AddressArgs, FirstStartArgs, Tuning};
 
 use crate::config_file::{ConfigFile, assignment, example, settings};
 use crate::exit::{Exit, Failure, say};
@@ -15,13 +15,28 @@ use crate::init::{open_disk, read_identity};
 /// `kvnode config show`: a configuration file that has the same effect.
 pub(crate) fn show(flags: &ArgMatches, file: &ConfigFile) {
     for flag in settings() {
-        let values: Vec<String> = flags
-            .get_raw(flag.get_id().as_str())
-            .map(|values| values.map(|value| value.to_string_lossy().into_owned()).collect())
-            .unwrap_or_default();
+        let values = values(&flag, flags);
         let line = if values.is_empty() { format!("#{}", example(&flag)) } else { assignment(&flag, values) };
         say(format_args!("{line:<40} # {}", origin(&flag, flags, file)));
     }
+}
+
+fn values(flag: &Arg, flags: &ArgMatches) -> Vec<String> {
+    flags.get_raw(flag.get_id().as_str()).into_iter().flatten().map(|value| value.to_string_lossy().into_owned()).collect()
+}
+
+/// The settings for the status of the node. `kvcli` compares them, and passes them on to new members.
+pub(crate) fn reported(flags: &ArgMatches, file: &ConfigFile) -> Vec<String> {
+    const OWN: [&str; 7] = ["data-dir", "name", "cluster", "cluster-token", "admin-token-file", "peer", "apply-trace"];
+    let setting = |flag: &Arg| {
+        let (name, value) = (flag.get_long().filter(|name| !OWN.contains(name))?, values(flag, flags).join(","));
+        let is_given = flags.value_source(flag.get_id().as_str())? != ValueSource::DefaultValue || file.place(name).is_some();
+        match flag.get_action().takes_values() {
+            true => (is_given || name == "listen-client").then(|| format!("{name}={value}")),
+            false => (value == "true").then(|| name.to_owned()),
+        }
+    };
+    settings().iter().filter_map(setting).take(wire::limits::MEMBERS_MAX).collect() // no list of the protocol is longer
 }
 
 /// `kvnode config check`: fails if the certificate cannot be loaded, or if peers would refuse it.
@@ -90,7 +105,8 @@ struct Conflict {
 pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure> {
     let cannot = |error: clap::Error| Exit::Internal.with_error(error);
     let (addresses, tuning) = (AddressArgs::from_arg_matches(flags).map_err(cannot)?, Tuning::from_arg_matches(flags).map_err(cannot)?);
-    let Some(conflict) = conflict(&addresses, &tuning) else { return Ok(()) };
+    let first_start = FirstStartArgs::from_arg_matches(flags).map_err(cannot)?;
+    let Some(conflict) = conflict(&addresses, &tuning).or_else(|| unnamed(&first_start)) else { return Ok(()) };
     let is_in_file = |key: &&String| flags.value_source(&key.replace('-', "_")) == Some(ValueSource::DefaultValue);
     match conflict.keys.iter().filter(is_in_file).find_map(|key| file.place(key)) {
         Some(place) => Err(Exit::Config.with_message(format!("{place}: {}", conflict.message.replace("--", "")))),
@@ -111,6 +127,11 @@ fn conflict(addresses: &AddressArgs, tuning: &Tuning) -> Option<Conflict> {
         .or_else(|| unreachable("peer", listen_peer.as_ref(), advertise_peer.as_ref()))
         .or_else(|| unreachable("http", listen_http.as_ref(), advertise_http.as_ref()))
         .or_else(|| open_to_all(addresses, tuning))
+}
+
+fn unnamed(args: &FirstStartArgs) -> Option<Conflict> {
+    let message = "--cluster needs --name, the name of this member".to_owned();
+    (args.cluster.is_some() && args.name.is_none()).then(|| Conflict { exit: Exit::Usage, keys: vec!["cluster".to_owned()], message })
 }
 
 fn too_few_ticks(tuning: &Tuning) -> Option<Conflict> {

@@ -23,7 +23,7 @@ pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
 
 use data::SnapshotMeta;
-use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId, Term};
+use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId};
 use wire::client::{Value, WriteOutcome, Written};
 use wire::command::{CallId, ClusterLevel, Command, Op};
 use wire::{Author, Holder, LeaseStatus, LockClaim};
@@ -103,19 +103,12 @@ pub enum WriteResult {
 }
 
 impl State {
-    /// The state of a new cluster with the keys of a backup. It has no members, users, sessions, leases or locks yet.
-    ///
-    /// `saved` is the position of the backup, `position` that of the new state.
-    pub(crate) fn restored(keyspace: Keyspace, saved: Index, position: Index) -> State {
-        // An entry raises a version by one at most. So no key, even a deleted one, had a higher version than its position.
-        let deleted_version_max = saved.0;
-        State {
-            keyspace: keyspace.with_deleted_version_max(deleted_version_max),
-            // Sessions of the old cluster are refused. Those of new clients are born at `position` or later.
-            sessions: Sessions::with_horizon(Index(position.0 - 1)),
-            position: SnapshotMeta { last: EntryId { index: position, term: Term(0) }, time_ms: 0 },
-            ..State::default()
-        }
+    /// Continues at a position that is above all positions and versions so far. Sessions, locks and the claims of caches end.
+    pub(crate) fn renumber(&mut self, position: Index) {
+        self.keyspace.renumber(position);
+        // Sessions of the old cluster are refused. Those of new clients are born at `position` or later.
+        self.sessions = Sessions::with_horizon(position.prev());
+        self.position.last.index = position;
     }
 
     /// With these limits. The history of its keys begins here.
@@ -308,7 +301,7 @@ mod tests {
             let mut payload = Vec::new();
             wire::encode_write(&call, &op, &mut payload);
             let payload_len = u32::try_from(payload.len()).unwrap();
-            let header = EntryHeader { term: Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
+            let header = EntryHeader { term: raft::Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
             let (entry, index) = ([&header.encode()[..], &payload].concat(), state.last_applied().index.next());
             let mut slices = 1;
             loop {
@@ -337,7 +330,7 @@ mod tests {
             let mut payload = Vec::new();
             command.encode(&mut payload);
             let payload_len = u32::try_from(payload.len()).unwrap();
-            let header = EntryHeader { term: Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
+            let header = EntryHeader { term: raft::Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
             state.apply(state.last_applied().index.next(), &[&header.encode()[..], &payload].concat()).unwrap();
             state.level().level
         };

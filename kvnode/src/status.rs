@@ -71,6 +71,7 @@ impl Node {
                 copy_on_write: store.is_copy_on_write(),
                 unreached: self.unreached.clone(),
                 audit_stalled: self.audit_stalled,
+                settings: self.settings.clone(),
             }),
         }
     }

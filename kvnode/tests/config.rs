@@ -26,7 +26,7 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
         ("\nlisen-client = \"h:1\"", 2, "unknown setting lisen-client; did you mean listen-client?", "listen-client = \"h:1\""),
         ("listen_client = \"h:1\"", 1, "did you mean listen-client?", "listen-client = \"h:1\""),
         ("[listen]\nclient = \"h:1\"", 2, "unknown setting listen.client; did you mean listen-client?", "listen-client = \"h:1\""),
-        ("colour = 1", 1, "unknown setting colour; `kvnode config show` lists all", ""),
+        ("zzz = 1", 1, "unknown setting zzz; `kvnode config show` lists all", ""),
         ("listen-client = 127.0.0.9:7117 # all", 1, "write listen-client = \"127.0.0.9:7117\"", "listen-client = \"127.0.0.9:7117\""),
         (
             "listen-client = \"10.0.0.1:7117\"",
@@ -126,4 +126,15 @@ fn a_node_takes_its_settings_from_the_file() {
 fn only_a_file_that_may_be_missing_may_be_missing() {
     let missing = |name: &str| kvnode("", &["config", "check"], &[("KVNODE_CONFIG", name)]).status.code();
     assert_eq!((missing("other.toml"), missing("-other.toml"), missing("-n1.toml"), missing(".")), (Some(78), Some(0), Some(0), Some(78)));
+}
+
+#[test]
+fn an_empty_variable_is_unset_and_the_stronger_source_chooses_the_files_for_tls() {
+    let empty = ["KVNODE_TLS", "KVNODE_TICK", "KVNODE_INSECURE", "KVNODE_PEER", "KVNODE_CLUSTER"].map(|name| (name, ""));
+    assert_eq!(shown(&[], &empty, "tick = \"20ms\""), shown(&[], &[], "tick = \"20ms\""));
+    let (flags, variables) =
+        (["--tls-cert=c", "--tls-key", "k", "--tls-ca=a"], [("KVNODE_TLS_CERT", "c"), ("KVNODE_TLS_KEY", "k"), ("KVNODE_TLS_CA", "a")]);
+    assert!(shown(&flags, &[("KVNODE_TLS", "all")], "").contains("#tls = "));
+    assert!(shown(&[], &variables, "tls = \"all\"").contains("#tls = "));
+    assert!(shown(&["--tls=all"], &variables, "").contains("#tls-cert = "));
 }

@@ -1,8 +1,10 @@
 //! Text for people and for shells: tables, and splitting and quoting of words like in `sh`.
 
 mod json; // bytes as JSON
+mod progress; // the progress of a long command
 mod table; // aligns columns
 pub mod words; // splits a line into words, and joins words
 
 pub use json::text_or_base64;
+pub use progress::Progress;
 pub use table::table;

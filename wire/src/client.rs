@@ -11,7 +11,7 @@ use crate::lease::{KeyLease, LeaseStatus};
 use crate::limits::{COMMAND_LEN_MAX, KEY_LEN_MAX};
 use crate::lock::{ClaimState, LockClaim};
 use crate::owned_op::OwnedOp;
-use crate::page::Page;
+use crate::page::{BackupPart, Page};
 use crate::reasons::{BusyReason, RejectedReason};
 use crate::status::NodeStatus;
 use crate::user::{Holder, User, UserError};
@@ -100,6 +100,11 @@ encoded! {
         Users = 16,
         /// Asks which user this client is. It is a linearizable read. The reply is `Caller`.
         WhoAmI = 17,
+        /// Reads the whole state at one position, part by part. A connection has one backup at a time.
+        Backup {
+            /// 0 begins a backup. Each further request has the next number.
+            part: u64,
+        } = 20,
     }
 
     /// A change of the membership. Members are named, because people make such changes.
@@ -303,6 +308,8 @@ encoded! {
             /// Whether roles are enforced. Otherwise every client may do everything.
             enforced: bool,
         } = 25,
+        /// A part of a backup.
+        Backup(BackupPart) = 28,
     }
 
     /// The result of a write.
@@ -412,9 +419,13 @@ impl Request<'_> {
                 at_most(name.len(), KEY_LEN_MAX, RejectedReason::KeyTooLong)
             }
             Request::Write { command } => at_most(command.len(), COMMAND_LEN_MAX, RejectedReason::ValueTooLong),
-            Request::Status | Request::Members | Request::Users | Request::WhoAmI | Request::ScanNext { .. } | Request::Leases { .. } => {
-                Ok(())
-            }
+            Request::Status
+            | Request::Members
+            | Request::Users
+            | Request::WhoAmI
+            | Request::ScanNext { .. }
+            | Request::Backup { .. }
+            | Request::Leases { .. } => Ok(()),
             Request::ChangeMembers { .. } | Request::TransferLeader { .. } | Request::PinLevel { .. } => Ok(()),
         }
     }

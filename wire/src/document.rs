@@ -80,6 +80,8 @@ fn the_tables_match_the_types() {
         Purpose,
         PeerHello,
         Welcome,
+        crate::Origin,
+        crate::BackupPart,
         MemberAddress,
         Refused,
         RefusedReason,
@@ -175,6 +177,7 @@ fn the_example_matches_the_encoder() {
 
     let member = |id: u64| MemberAddress { id: NodeId(id), name: format!("n{id}"), client_addr: format!("10.0.0.{id}:7117") };
     let welcome = Welcome {
+        origin: crate::Origin::Known(7),
         cluster_id: ClusterId(0x5c8e_1f0b_7a3d_4926_b1e0_d7c4_938a_2f61),
         node: NodeId(1),
         applied_index: Index(17),

@@ -130,6 +130,28 @@ encoded! {
         pub version: String as Version,
         /// All members, so that a client needs the address of only one node.
         pub members: Vec<MemberAddress>,
+        /// Distinguishes clusters with the same id.
+        pub origin: Origin as Later<Origin>,
+    }
+
+    /// The id of a cluster follows from the arguments of `kvnode init`, so a cluster that was deleted and created again has the same id. Its origin differs.
+    #[derive(Clone, PartialEq, Eq, Default, Debug)]
+    pub enum Origin {
+        /// The node or its data is older than this field.
+        #[default]
+        Unknown = 0,
+        /// The same on all members, for the life of the cluster.
+        Known(u64) = 1,
+        /// The cluster has none yet.
+        Forming {
+            /// The names of the members that have not been up yet.
+            missing: Vec<String> as Vec<Name>,
+        } = 2,
+        /// This node has not received it.
+        Unavailable {
+            /// For people: why, and what to do.
+            message: String as Explanation,
+        } = 3,
     }
 
     /// A member's address for clients.
@@ -183,6 +205,8 @@ encoded! {
         OldCopy = 11,
         /// The token of the client is wrong, or travels without TLS; or the client has neither a certificate nor a token.
         NoUser = 12,
+        /// The node cannot invite a member, because it belongs to no formed cluster. It is ready to found one.
+        Fresh = 13,
     }
 }
 
@@ -382,6 +406,7 @@ mod tests {
                 MemberAddress { id: NodeId(5), name: "n5".into(), client_addr: String::new() },
             ],
             version: "0.1.0".into(),
+            origin: Origin::Known(6),
         };
         let bytes = "01000000000000000000000000000000 # cluster id
             0200000000000000 # node
@@ -390,7 +415,8 @@ mod tests {
             0500 302e312e30 # version
             0200 # members
             0200000000000000 0200 6e32 0300 633a31
-            0500000000000000 0200 6e35 0000";
+            0500000000000000 0200 6e35 0000
+            01 0600000000000000 # origin";
         assert_eq!(body(encode_welcome, &welcome), hex(bytes));
         assert_eq!(decode_welcome(Frame { kind: Kind::Welcome, body: &hex(bytes) }), Ok(Ok(welcome)));
     }
@@ -408,6 +434,7 @@ mod tests {
             (RefusedReason::BadMessage, "08"),
             (RefusedReason::Loading, "09"),
             (RefusedReason::Invited, "0a"),
+            (RefusedReason::Fresh, "0d"),
             (RefusedReason::OldCopy, "0b"),
             (RefusedReason::NoUser, "0c"),
         ] {
@@ -417,7 +444,7 @@ mod tests {
             assert_eq!(Refused::decode(&out), Ok(refused));
         }
         // A later version may have other reasons. Its message explains them.
-        assert_eq!(Refused::decode(&hex("0d 0200 6e6f")), Ok(Refused { reason: RefusedReason::Other, message: "no".into() }));
+        assert_eq!(Refused::decode(&hex("7f 0200 6e6f")), Ok(Refused { reason: RefusedReason::Other, message: "no".into() }));
     }
 
     #[test]
@@ -452,6 +479,7 @@ mod tests {
             applied_index: Index(1),
             leader: Some(NodeId(1)),
             members: vec![member; MEMBERS_MAX],
+            origin: Origin::Known(1),
             version: longest(VERSION_LEN_MAX),
         };
         let len = body(encode_welcome, &welcome).len();

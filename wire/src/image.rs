@@ -24,7 +24,7 @@ use byteorder::{ByteOrder, LE};
 use raft::{DiskId, Index, NodeId, Start};
 
 use crate::client::Written;
-use crate::codec::{Address, DecodeError, Field, Name, Reader, Rest, Trailing, decode, decode_start, read_list, write_list};
+use crate::codec::{Address, DecodeError, Field, Later, Name, Reader, Rest, Trailing, decode, decode_start, read_list, write_list};
 use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
 use crate::lease::LeaseId;
 use crate::limits::{KEY_LEN_MAX, RECORD_LEN_MAX};
@@ -55,8 +55,17 @@ encoded! {
         pub formed: bool,
         /// Every member with its announcement, in order of ids.
         pub members: Vec<(Member, Option<Announce>)> as Members,
+        /// What is kept of removed members.
+        pub removed: RemovedImage as Trailing<RemovedImage>,
+    }
+
+    /// What is kept of removed members.
+    #[derive(Clone, PartialEq, Eq, Default, Debug)]
+    pub struct RemovedImage {
         /// The names of the last members that were removed and not added again, the latest last.
-        pub removed: Vec<String> as Trailing<Vec<Name>>,
+        pub names: Vec<String> as Vec<Name>,
+        /// The [origin](crate::Origin) of the cluster, once the member that it was taken from is removed.
+        pub origin: Option<u64> as Later<Option<u64>>,
     }
 
     /// A lease.
@@ -383,7 +392,7 @@ mod tests {
             level: ClusterLevel::first(),
             formed: true,
             members,
-            removed: Vec::new(),
+            removed: RemovedImage::default(),
         }
     }
 

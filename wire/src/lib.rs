@@ -71,7 +71,7 @@ pub use command::{
 pub use crc32c::crc32c as checksum;
 pub use frame::{FRAME_HEADER_LEN, Frame, FrameBuffer, FrameError};
 pub use hello::{
-    Hello, Invitation, MemberAddress, PeerHello, Purpose, Refused, RefusedReason, Welcome, decode_hello, decode_invitation,
+    Hello, Invitation, MemberAddress, Origin, PeerHello, Purpose, Refused, RefusedReason, Welcome, decode_hello, decode_invitation,
     decode_peer_welcome, decode_welcome, encode_hello, encode_invitation, encode_peer_welcome, encode_refused, encode_welcome,
 };
 pub use key::{prefix_end, prefixes_of};
@@ -79,7 +79,7 @@ pub use kind::Kind;
 pub use lease::{KeyLease, LeaseId, LeaseOp, LeaseStatus, NewLease};
 pub use lock::{ClaimState, LockClaim, LockOp};
 pub use owned_op::OwnedOp;
-pub use page::{Item, Page};
+pub use page::{BackupPart, Item, Page};
 pub use peer::{PeerFrame, decode_peer, encode_peer, encode_ping, encode_pong, encode_progress, encode_raft};
 pub use reasons::{BusyReason, RejectedReason};
 pub use status::{MemberStatus, NodeStatus, RoleName};

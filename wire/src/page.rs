@@ -21,6 +21,21 @@ encoded! {
         pub items: Vec<Item> as Items,
     }
 
+    /// A part of the whole state.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct BackupPart {
+        /// The log index of the whole backup.
+        pub position: Index,
+        /// Cluster time when it began, in milliseconds.
+        pub time_ms: u64,
+        /// An estimate of the length of all parts, in bytes.
+        pub total_len: u64,
+        /// Whether this is the last part.
+        pub last: bool,
+        /// Records of a snapshot: see [`crate::image`].
+        pub records: Vec<u8>,
+    }
+
     /// A key in a page.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Item {

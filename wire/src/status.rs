@@ -121,6 +121,8 @@ encoded! {
         pub refilling: bool as Later<bool>,
         /// Whether lines have waited for seconds to be written to its audit log.
         pub audit_stalled: bool as Later<bool>,
+        /// The settings that it was given, as `NAME=VALUE` or `NAME`, and always `listen-client`. Empty: its version does not tell.
+        pub settings: Vec<String> as Later<Vec<Explanation>>,
     }
 
     /// A member, as this node knows it.
@@ -158,6 +160,16 @@ impl Field<'_, Option<NodeSetup>> for Added {
 }
 
 impl NodeStatus {
+    /// The name and the value of each setting that the node was given. A switch has an empty value.
+    pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.setup.iter().flat_map(|setup| &setup.settings).map(|setting| setting.split_once('=').unwrap_or((setting, "")))
+    }
+
+    /// The value of one of these.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.settings().find(|(found, _)| *found == name).map(|(_, value)| value)
+    }
+
     /// Appends the fields.
     pub fn encode(&self, out: &mut Vec<u8>) {
         NodeStatus::write(self, out);
@@ -238,6 +250,7 @@ mod tests {
                 repairs: 2,
                 damage: "x".into(),
                 refilling: true,
+                settings: vec!["y".into()],
                 copy_on_write: true,
                 unreached: vec![NodeId(27)],
                 audit_stalled: false,
@@ -263,7 +276,7 @@ mod tests {
                 1500000000000000 0100 6e 01 0000 0100 70 00 01 01 1600000000000000
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
                 01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 1b00000000000000 # setup
-                00 0200000000000000 0100 78 01 00 # scrub, repairs, damage, refilling, audit"
+                00 0200000000000000 0100 78 01 00 0100 0100 79 # scrub, repairs, damage, refilling, audit, settings"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -279,8 +292,8 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 59; // without the setup
-        for len in (0..bytes.len()).filter(|len| ![0, 34, 35, 45, 46, 54, 57, 58].map(|known| earlier + known).contains(len)) {
+        let earlier = bytes.len() - 64; // without the setup
+        for len in (0..bytes.len()).filter(|len| ![0, 34, 35, 45, 46, 54, 57, 58, 59].map(|known| earlier + known).contains(len)) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }
         assert_eq!(NodeStatus::decode(&bytes[..earlier]), Ok(NodeStatus { setup: None, ..status(RoleName::Leader) }));

@@ -145,7 +145,14 @@ impl World {
                 };
                 must!(is_true, "a lock has the holder that is named", "{call}: {state:?}, and it is {holds:?}");
             }
-            Ok(Answer::Status(_) | Answer::Leases { .. } | Answer::Locks { .. } | Answer::Users(_) | Answer::Caller { .. }) => {}
+            Ok(
+                Answer::Status(_)
+                | Answer::Leases { .. }
+                | Answer::Locks { .. }
+                | Answer::Users(_)
+                | Answer::Caller { .. }
+                | Answer::Backup { .. },
+            ) => {}
             Err(ClerkError::Unknown { .. }) => {
                 report.unknown += 1;
                 // The operator may switch off a removed node that has just taken the write. A session that began at its old state may have expired.
@@ -327,6 +334,7 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             | Ask::WaitLock { .. }
             | Ask::Locks { .. }
             | Ask::Users
+            | Ask::Backup { .. }
             | Ask::WhoAmI,
             _,
         ) => return None,

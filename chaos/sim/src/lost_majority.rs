@@ -88,7 +88,7 @@ impl World {
             ..old
         };
         let level = survivor.state.level().clone();
-        let last = survivor.found_cluster(&mut disk, &new).expect("a disk with room takes the new cluster");
+        let last = survivor.found_cluster(&mut disk, &new, |_, _| ()).expect("a disk with room takes the new cluster");
         ledger.ends_at(last.index, &new, &level, program);
         let common = ledger.common_with(&former_ledger);
         tell!(

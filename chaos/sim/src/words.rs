@@ -91,6 +91,7 @@ impl fmt::Display for ShowRequest<'_> {
             Request::Leases { after } => write!(f, "leases after {after}"),
             Request::WaitLock { name, token, .. } => write!(f, "wait for lock {}, claimed at {token}", shown(name)),
             Request::Locks { from, after } => write!(f, "lock --list {} after {after}", shown(from)),
+            Request::Backup { part } => write!(f, "backup, part {part}"),
             Request::Users => f.write_str("user list"),
             Request::Status => f.write_str("status"),
             Request::Members => f.write_str("members"),

@@ -156,14 +156,18 @@ impl Client {
             (Workload::Cached, _) if has_cache(self.number) => return self.use_caches(),
             _ => {}
         }
-        let mut clerk = self.clerk()?;
+        let (mut clerk, mut knows_cluster) = (self.clerk()?, false);
         while self.wait_until_due() {
             self.settle_due()?;
+            if !knows_cluster {
+                self.script.forget(); // a new clerk may meet a recovered cluster, in which the same values have other versions
+            }
             let Asked { call, ask } = self.script.next();
             // A stale read may show the state of any earlier moment.
             let begun = if is_stale(&ask) { STALE_SINCE_NS } else { now_ns(self.options.start) };
             let ended = perform_ask(&clerk, ask.clone(), self.options.timeout);
             let needs_new_clerk = ended.outcome == Outcome::Unknown || ended.is_refused;
+            knows_cluster = !needs_new_clerk && (knows_cluster || matches!(ended.outcome, Outcome::Ok(_)));
             self.record(Op::new(self.name().as_str(), call, begun), ask, ended)?;
             if needs_new_clerk {
                 self.incarnation += 1;

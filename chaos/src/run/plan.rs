@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::Serialize;
 use serde::ser::SerializeStruct as _;
 
-use crate::fault::Fault;
+use crate::fault::{Fault, ProcessFault};
 use crate::host::network::Backend;
 
 /// A fault with its start time and its duration.
@@ -15,6 +15,13 @@ pub(crate) struct Step {
     pub(crate) at: Duration,
     pub(crate) hold: Duration,
     pub(crate) fault: Fault,
+}
+
+impl Step {
+    /// Whether it makes a new cluster, which has other versions, and no locks or caches.
+    pub(crate) fn recovers(&self) -> bool {
+        matches!(self.fault, Fault::Process(ProcessFault::Recover, ..))
+    }
 }
 
 impl Serialize for Step {

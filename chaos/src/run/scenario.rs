@@ -83,6 +83,17 @@ impl Scenario {
         let nodes = args.nodes.or(file.nodes).unwrap_or(5);
         let drawn = if steps.is_empty() { plan::DEFAULT_KINDS.map(String::from).into() } else { Vec::new() };
         let workload = args.workload.or(file.workload).unwrap_or(Workload::Mixed);
+        let named = args.faults.clone().or(file.faults).unwrap_or(drawn);
+        let mut faults = plan::named(named.clone(), nodes, best_backend());
+        if matches!(workload, Workload::Registry | Workload::Locks | Workload::Cached) {
+            if named.iter().any(|name| name == "recover") || steps.iter().any(Step::recovers) {
+                let why = "it ends locks and caches, and renumbers keys";
+                return Err(
+                    Ending::Usage.says(format!("recover: {why}, which the workload {} forbids. Use mixed or bank", workload.name()))
+                );
+            }
+            faults.retain(|name| name != "recover");
+        }
         let scenario = Scenario {
             name: file.name.unwrap_or_else(|| "default".into()),
             nodes,
@@ -91,7 +102,7 @@ impl Scenario {
             clients: args.clients.or(file.clients).unwrap_or(16),
             rate: args.rate.or(file.rate).unwrap_or(2000),
             timeout: given(&file.timeout, workload.timeout())?,
-            faults: plan::named(args.faults.clone().or(file.faults).unwrap_or(drawn), nodes, best_backend()),
+            faults,
             fault: steps,
             node_args: file.node_args.unwrap_or_default(),
         };

@@ -149,6 +149,11 @@ impl Script {
         Asked { call, ask }
     }
 
+    /// Forgets the values and versions that it has seen.
+    pub(crate) fn forget(&mut self) {
+        self.seen.clear();
+    }
+
     fn transfer(&mut self) -> Asked {
         self.writes += 1;
         let seen = |key: &[u8]| {

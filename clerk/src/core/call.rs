@@ -134,7 +134,7 @@ impl Call {
     pub(super) fn next_due_us(&self, timeouts: &Timeouts) -> u64 {
         match self.phase {
             // Only this node has the next page, so wait for it to the end.
-            Phase::Waiting { .. } if matches!(self.ask, Ask::ScanNext { .. }) => self.deadline_us,
+            Phase::Waiting { .. } if matches!(self.ask, Ask::ScanNext { .. } | Ask::Backup { cursor: Some(_) }) => self.deadline_us,
             Phase::Waiting { since_us, .. } => self.deadline_us.min(since_us + self.reply_us(timeouts)),
             Phase::Pausing { until_us } => self.deadline_us.min(until_us),
             Phase::Joining(_) => self.deadline_us.min(self.joining_until_us),

@@ -163,6 +163,7 @@ impl Script {
         let node = self.open[&connection].trim_start_matches('n').split(':').next().and_then(|id| id.parse().ok()).map(NodeId);
         let members = (1..=3).map(member);
         let welcome = Welcome {
+            origin: wire::Origin::Unknown,
             cluster_id: CLUSTER,
             node: node.expect("a node's address"),
             applied_index: Index(applied_index),

@@ -35,6 +35,8 @@ pub(super) struct Server {
     pub(super) link: Link,
     /// The token of our last greeting.
     pub(super) token: Option<AccessToken>,
+    /// Why its last greeting could not tell which cluster it serves. That connection is good only for its status.
+    pub(super) unformed: Option<Reason>,
     /// When and how it last failed.
     pub(super) failed: Option<(u64, Reason)>,
     /// Consecutive connections closed without a greeting. Reset when it greets within the usual time.
@@ -116,6 +118,8 @@ pub(super) struct Servers {
     count_max: usize,
     next_connection: u64,
     pub(super) leader: Option<ServerId>,
+    /// According to the last node that knew a leader.
+    members: Vec<NodeId>,
     /// The last that has answered a watch. The next watch goes there, too.
     pub(super) watched: Option<ServerId>,
 }
@@ -123,8 +127,15 @@ pub(super) struct Servers {
 impl Servers {
     pub(super) fn new(seeds: Vec<String>) -> Servers {
         let count_max = seeds.len() + 2 * MEMBERS_MAX;
-        let mut servers =
-            Servers { list: Vec::new(), connections: BTreeMap::new(), count_max, next_connection: 1, leader: None, watched: None };
+        let mut servers = Servers {
+            list: Vec::new(),
+            connections: BTreeMap::new(),
+            count_max,
+            next_connection: 1,
+            leader: None,
+            members: Vec::new(),
+            watched: None,
+        };
         for address in seeds {
             servers.add(&address);
         }
@@ -159,6 +170,11 @@ impl Servers {
         self.ids().filter(|id| self.get(*id).unlisted < UNLISTED_MAX)
     }
 
+    /// Whether the members are known, and each has a server for which `holds` is true. Other endpoints may be machines that were lost.
+    pub(super) fn all_members(&self, holds: impl Fn(ServerId) -> bool) -> bool {
+        !self.members.is_empty() && self.members.iter().all(|member| self.ids().any(|id| self.get(id).node == Some(*member) && holds(id)))
+    }
+
     /// The server with this connection. `None`: it was closed already, and late events are ignored.
     pub(super) fn by_connection(&self, connection: ConnectionId) -> Option<ServerId> {
         self.connections.get(&connection).copied()
@@ -187,6 +203,7 @@ impl Servers {
             asked_us: None,
             link: Link::Down,
             token: None,
+            unformed: None,
             failed: None,
             failed_connections: 0,
             failed_requests: 0,
@@ -219,6 +236,9 @@ impl Servers {
                 .iter()
                 .any(|member| member.client_addr == server.address || server.link.is_ready() && server.node == Some(member.id));
             server.unlisted = if is_listed { 0 } else { server.unlisted.saturating_add(1) };
+        }
+        if leader.is_some() {
+            self.members = members.iter().map(|member| member.id).collect();
         }
         let mut leader_found = leader.is_some_and(|leader| leader == node).then_some(from);
         for member in members.iter().take(MEMBERS_MAX) {

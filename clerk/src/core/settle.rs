@@ -41,7 +41,14 @@ impl Core {
                 let next = connection.map(|connection| Cursor { connection, scan: page.scan });
                 self.finish(number, Ok(Answer::Page { page, next }));
             }
-            (Ask::Scan(_) | Ask::ScanNext { .. }, Reply::ScanLost) => self.go_on(number, request, id, Reason::ScanLost),
+            (Ask::Backup { cursor }, Reply::Backup(part)) => {
+                let connection = self.servers.get(id).link.connection().filter(|_| !part.last);
+                let next = connection.map(|connection| Cursor { connection, scan: cursor.map_or(0, |cursor| cursor.scan) + 1 });
+                self.finish(number, Ok(Answer::Backup { part, next }));
+            }
+            (Ask::Scan(_) | Ask::ScanNext { .. } | Ask::Backup { .. }, Reply::ScanLost) => {
+                self.go_on(number, request, id, Reason::ScanLost)
+            }
             (Ask::Watch { .. }, Reply::Changes { position, changes }) => {
                 self.sessions.learn(position);
                 self.servers.watched = Some(id);
@@ -163,7 +170,8 @@ impl Core {
         let Some(call) = self.calls.get(&number) else { return };
         let all = |is: fn(&Reason) -> bool| self.servers.candidates().all(|id| call.reasons.get(&id).is_some_and(is));
         // A node that has not reported the position as gone may still have the changes.
-        let all_gone = all(|reason| matches!(reason, Reason::PositionGone(_)));
+        let is_gone = |id| matches!(call.reasons.get(&id), Some(Reason::PositionGone(_)));
+        let all_gone = self.servers.candidates().all(is_gone) || self.servers.all_members(is_gone);
         if all_gone || all(Reason::is_refusal) || call.ask.is_bound() {
             self.time_out(number);
         } else {
@@ -189,7 +197,7 @@ impl Core {
             }
             Some(other) => unreachable!("{other} is no refusal"),
             None if let Some(oldest) = call.oldest_kept() => Err(ClerkError::PositionGone { oldest }),
-            None if matches!(call.ask, Ask::ScanNext { .. }) => Err(ClerkError::ScanLost { endpoints }),
+            None if matches!(call.ask, Ask::ScanNext { .. } | Ask::Backup { cursor: Some(_) }) => Err(ClerkError::ScanLost { endpoints }),
             None if call.maybe() => Err(ClerkError::Unknown { resume: self.token(number), endpoints }),
             None => Err(ClerkError::NotDone { endpoints }),
         };
@@ -299,7 +307,7 @@ impl Core {
         let (op_digest, slot, cluster_id) = (Token::digest_of(&call.ask)?, call.slot?, self.cluster_id?);
         let CallSlot { session, birth_index, seq } = slot;
         let purpose = call.resumed.unwrap_or(Purpose::Write);
-        Some(Box::new(Token { purpose, cluster_id, session, birth_index, seq, op_digest }))
+        Some(Box::new(Token { purpose, cluster_id, origin: self.origin, session, birth_index, seq, op_digest }))
     }
 }
 
@@ -315,6 +323,7 @@ fn name_of(reply: &Reply) -> &'static str {
         Reply::Value { .. } => "value",
         Reply::StaleValue { .. } => "stale value",
         Reply::Page(_) => "page",
+        Reply::Backup(_) => "backup",
         Reply::ScanLost => "scan lost",
         Reply::Status(_) => "status",
         Reply::Members { .. } => "members",

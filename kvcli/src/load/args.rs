@@ -1,12 +1,14 @@
 //! The options of `kvcli load`.
 
+use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use text::words::quote;
 
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct LoadArgs {
     /// Left out, or `-`: standard input.
     pub(crate) file: Option<PathBuf>,
@@ -14,19 +16,36 @@ pub(crate) struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from_line: u64,
     /// FILE is CSV with a header. The columns of these names have the keys and the values.
-    #[arg(long, value_name = "KEY,VALUE", value_parser = parse_columns, conflicts_with = "etcd")]
+    #[arg(long, value_name = "KEY,VALUE", value_parser = parse_columns, group = "format")]
     pub(crate) csv: Option<(String, String)>,
-    /// FILE is the output of `etcdctl get --prefix '' -w json`.
-    #[arg(long, conflicts_with = "redis")]
+    /// FILE is the output of `etcdctl get --prefix '' -w json`. It is also recognised without this option.
+    #[arg(long, group = "format")]
     pub(crate) etcd: bool,
     /// FILE is the output of `redis-cli --csv` for a list of keys and values: a key, its value, the next key, and so on.
-    #[arg(long, conflicts_with = "csv")]
+    #[arg(long, group = "format")]
     pub(crate) redis: bool,
+    /// FILE is the output of `consul kv export`. It is also recognised without this option.
+    #[arg(long, group = "format")]
+    pub(crate) consul: bool,
+    /// Load only the keys that begin with P.
+    #[arg(long, value_name = "P")]
+    pub(crate) prefix: Option<OsString>,
+    /// Keys with a lease of etcd or a session of Consul expire after this time. Otherwise they never do: exports have no TTLs.
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    pub(crate) lease_ttl: Option<Duration>,
 }
 
 impl LoadArgs {
     pub(crate) fn reads_stdin(&self) -> bool {
-        self.file.as_ref().is_none_or(|file| file.as_os_str() == "-")
+        self.path() == "-"
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.file.as_deref().unwrap_or(Path::new("-"))
+    }
+
+    pub(crate) fn prefix(&self) -> &[u8] {
+        self.prefix.as_deref().unwrap_or_default().as_bytes()
     }
 
     /// FILE and the options that say what it is, quoted for a shell, each followed by a space.
@@ -40,6 +59,15 @@ impl LoadArgs {
         }
         if self.redis {
             words += "--redis ";
+        }
+        if self.consul {
+            words += "--consul ";
+        }
+        if self.prefix.is_some() {
+            words += &format!("--prefix={} ", quote(self.prefix()));
+        }
+        if let Some(ttl) = self.lease_ttl {
+            words += &format!("--lease-ttl={}ms ", ttl.as_millis());
         }
         if let Some(path) = self.file.as_ref().filter(|_| !self.reads_stdin()) {
             let bytes = path.as_os_str().as_bytes();

@@ -1,84 +1,92 @@
 //! Other formats, converted to the lines that `load` reads. So errors, progress and resuming are the same for all.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::iter;
 
-use clerk::Item;
-use serde::Deserialize;
+use wire::image::Record;
 
 use super::redis::Strings;
-use crate::json;
-use crate::lines;
-
-type Pairs = Box<dyn Iterator<Item = io::Result<(Vec<u8>, Vec<u8>)>> + Send>;
+use crate::line_reader::UNTERMINATED;
+use crate::lines::{self, Pair};
 
 /// Reads as one line per record. An error of the kind `InvalidData` means that the input does not have the format.
 pub(super) struct Converted {
-    pairs: Pairs,
+    pairs: Box<dyn Iterator<Item = io::Result<Pair>>>,
     line: Vec<u8>,
     /// The number of bytes of the line that were read.
     read: usize,
 }
 
 impl Converted {
-    /// CSV with a header, in which these columns have the keys and the values.
-    pub(super) fn csv(input: impl Read + Send + 'static, key: String, value: String) -> Converted {
-        Converted::new(move || {
-            let mut reader = csv::Reader::from_reader(input);
-            let names = reader.byte_headers().map_err(csv_error)?.clone();
-            let place = |name: &str| {
-                let shown = || names.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(", ");
-                names
-                    .iter()
-                    .position(|found| found == name.as_bytes())
-                    .ok_or_else(|| invalid(format!("no column {name}; there are: {}", shown())))
-            };
-            let (key, value) = (place(&key)?, place(&value)?);
-            let pair = move |record: csv::ByteRecord| (record[key].to_vec(), record[value].to_vec());
-            Ok(Box::new(reader.into_byte_records().map(move |record| record.map(pair).map_err(csv_error))))
-        })
+    pub(super) fn new(pairs: impl Iterator<Item = io::Result<Pair>> + 'static) -> Converted {
+        Converted { pairs: Box::new(pairs), line: Vec::new(), read: 0 }
     }
 
-    /// The JSON document of `etcdctl get`. It is read as a whole.
-    pub(super) fn etcd(input: impl Read + Send + 'static) -> Converted {
-        #[derive(Deserialize)]
-        struct Answer {
-            #[serde(default)]
-            kvs: Vec<Pair>,
-        }
-        #[derive(Deserialize)]
-        struct Pair {
-            key: String,
-            /// An empty one is left out.
-            #[serde(default)]
-            value: String,
-        }
-        Converted::new(move || {
-            let answer: Answer = serde_json::from_reader(io::BufReader::new(input)).map_err(|error| match error.io_error_kind() {
-                Some(kind) => kind.into(),
-                None => invalid(format!("not what `etcdctl get -w json` prints: {error}")),
-            })?;
-            let decoded = |text: &str| json::from_base64(text).ok_or_else(|| invalid(format!("{text:?} is not base 64")));
-            Ok(Box::new(answer.kvs.into_iter().map(move |pair| Ok((decoded(&pair.key)?, decoded(&pair.value)?)))))
-        })
+    /// CSV with a header, in which these columns have the keys and the values.
+    pub(super) fn csv(input: impl Read + 'static, key: &str, value: &str) -> io::Result<Converted> {
+        let mut reader = csv::Reader::from_reader(NoticesEnd { input, has_ended: false });
+        let names = reader.byte_headers().map_err(csv_error)?.clone();
+        let place = |name: &str| {
+            let shown = || names.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(", ");
+            names
+                .iter()
+                .position(|found| found == name.as_bytes())
+                .ok_or_else(|| invalid(format!("no column {name}; there are: {}", shown())))
+        };
+        let (key, value, mut record) = (place(key)?, place(value)?, csv::ByteRecord::new());
+        Ok(Converted::new((1_u64..).map_while(move |number| match reader.read_byte_record(&mut record) {
+            Ok(false) => None,
+            // The parser lets the end of the input end a record, even within quotes.
+            Ok(true) if reader.get_ref().has_ended => Some(Err(invalid(format!("record {number}: {UNTERMINATED}")))),
+            Ok(true) => Some(Ok(Pair { key: record[key].to_vec(), value: record[value].to_vec(), remaining_ms: None })),
+            Err(error) => Some(Err(csv_error(error))),
+        })))
     }
 
     /// What `redis-cli --csv` prints: a key, its value, the next key, and so on.
-    pub(super) fn redis(input: impl Read + Send + 'static) -> Converted {
-        Converted::new(move || {
-            let mut strings = Strings::new(io::BufReader::new(input));
-            let value = |value: Option<io::Result<_>>| value.unwrap_or_else(|| Err(invalid("the last key has no value".into())));
-            Ok(Box::new(iter::from_fn(move || {
-                let key = strings.next()?;
-                Some(key.and_then(|key| Ok((key, value(strings.next())?))))
-            })))
-        })
+    pub(super) fn redis(input: impl Read + 'static) -> Converted {
+        let mut strings = Strings::new(io::BufReader::new(input));
+        let value = |value: Option<io::Result<_>>| value.unwrap_or_else(|| Err(invalid("the last key has no value".into())));
+        Converted::new(iter::from_fn(move || {
+            let key = strings.next()?;
+            Some(key.and_then(|key| Ok(Pair { key, value: value(strings.next())?, remaining_ms: None })))
+        }))
     }
 
-    /// `open` runs with the first read, because it may wait for input.
-    fn new(open: impl FnOnce() -> io::Result<Pairs> + Send + 'static) -> Converted {
-        let pairs = iter::once_with(open).flat_map(|opened| opened.unwrap_or_else(|error| Box::new(iter::once(Err(error)))));
-        Converted { pairs: Box::new(pairs), line: Vec::new(), read: 0 }
+    /// The keys with this prefix in a backup that was made at this cluster time.
+    pub(super) fn backup(mut reader: backup::Reader<impl Read + 'static>, prefix: Vec<u8>, time_ms: u64) -> Converted {
+        let mut remaining = BTreeMap::new();
+        let pieces = iter::from_fn(move || {
+            let mut pairs = Vec::new();
+            let read = reader.read_some(|record| {
+                match record {
+                    Record::Lease(lease) => _ = remaining.insert(lease.id, lease.end_ms.saturating_sub(time_ms)),
+                    Record::Key(lease, image) if image.key.starts_with(&prefix) => {
+                        let remaining_ms = lease.map(|lease| remaining.get(&lease).copied().unwrap_or(0));
+                        pairs.push(Ok(Pair { key: image.key.to_vec(), value: image.value.to_vec(), remaining_ms }));
+                    }
+                    _ => {}
+                }
+                true
+            });
+            match read {
+                Ok(end) => end.is_none().then_some(pairs),
+                Err(error) => Some(vec![Err(io::Error::other(error))]),
+            }
+        });
+        Converted::new(pieces.flatten())
+    }
+}
+
+struct NoticesEnd<R> {
+    input: R,
+    has_ended: bool,
+}
+
+impl<R: Read> Read for NoticesEnd<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.input.read(out).inspect(|count| self.has_ended = *count == 0)
     }
 }
 
@@ -87,8 +95,8 @@ impl Read for Converted {
         if self.read == self.line.len() {
             self.line.clear();
             self.read = 0;
-            let Some((key, value)) = self.pairs.next().transpose()? else { return Ok(0) };
-            lines::write(&mut self.line, &Item { key, value, version: 0, modified: raft::Index(0), lease: None })?;
+            let Some(Pair { key, value, remaining_ms }) = self.pairs.next().transpose()? else { return Ok(0) };
+            lines::write(&mut self.line, &key, &value, remaining_ms)?;
         }
         let count = (&self.line[self.read..]).read(out)?;
         self.read += count;
@@ -96,7 +104,7 @@ impl Read for Converted {
     }
 }
 
-fn invalid(why: String) -> io::Error {
+pub(super) fn invalid(why: String) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why)
 }
 
@@ -108,14 +116,14 @@ fn csv_error(error: csv::Error) -> io::Error {
 mod tests {
     use super::*;
 
-    fn text(mut converted: Converted) -> Result<String, String> {
+    fn text(converted: io::Result<Converted>) -> Result<String, String> {
         let mut text = String::new();
-        converted.read_to_string(&mut text).map_err(|error| format!("{:?}: {error}", error.kind()))?;
+        converted.and_then(|mut lines| lines.read_to_string(&mut text)).map_err(|error| format!("{:?}: {error}", error.kind()))?;
         Ok(text)
     }
 
     fn csv(input: &'static str) -> Result<String, String> {
-        text(Converted::csv(input.as_bytes(), "id".into(), "mail".into()))
+        text(Converted::csv(input.as_bytes(), "id", "mail"))
     }
 
     #[test]
@@ -124,25 +132,20 @@ mod tests {
         assert_eq!(csv("id,mail\n1,\"two\nlines\"\n"), Ok("{\"key\":\"1\",\"value\":\"two\\nlines\"}\n".into()));
         assert_eq!(csv("id,mail\n"), Ok(String::new()));
         assert_eq!(csv("\u{feff}id,mail\n1,2\n"), Ok("1\t2\n".into()), "a byte order mark is skipped");
-        for (input, why) in [("id,name\n1,x\n", "no column mail; there are: id, name"), ("id,mail\n1,2\n3\n", "line: 3")] {
+        for (input, why) in [
+            ("id,name\n1,x\n", "no column mail; there are: id, name"),
+            ("id,mail\n1,2\n3\n", "line: 3"),
+            ("id,mail\n1,2\n3,4", "record 2: it ends without"),
+            ("id,mail\n1,\"two\n", "record 1: it ends without"),
+        ] {
             let said = csv(input).unwrap_err();
             assert!(said.starts_with("InvalidData") && said.contains(why), "{said}");
         }
     }
 
     #[test]
-    fn keys_and_values_of_etcd_are_decoded() {
-        let input = r#"{"header":{"revision":7},"kvs":[{"key":"YQ==","version":1,"value":"AAk="},{"key":"Yg=="}],"count":2}"#;
-        assert_eq!(text(Converted::etcd(input.as_bytes())), Ok("a\t\0\t\nb\t\n".into()));
-        assert_eq!(text(Converted::etcd(&b"{\"header\":{}}"[..])), Ok(String::new()));
-        for input in ["", "a\tb\n", "{\"kvs\":[{\"key\":\"!\"}]}"] {
-            assert!(text(Converted::etcd(input.as_bytes())).unwrap_err().starts_with("InvalidData"), "{input}");
-        }
-    }
-
-    #[test]
     fn strings_of_redis_keep_their_bytes() {
-        let redis = |input: &'static str| text(Converted::redis(input.as_bytes()));
+        let redis = |input: &'static str| text(Ok(Converted::redis(input.as_bytes())));
         assert_eq!(redis("\"a\",\"\",\"b\",\"say \\\"\\xc3\\xa9\\\"\"\n"), Ok("a\t\nb\tsay \"é\"\n".into()));
         assert_eq!(redis("\"a\",\"\\\\ \\r\\a\\b\"\n"), Ok("a\t\\ \r\u{7}\u{8}\n".into()));
         assert_eq!(redis(""), Ok(String::new()));
@@ -153,6 +156,7 @@ mod tests {
             ("\"a\",\"\\xg0\"", "string 2 has an escape"),
             ("\"a\",\"\\q\"", "string 2 has an unknown escape"),
             ("\"a\",\"1", "string 2 does not end"),
+            ("\"a\",\"1\",", "may be cut off"),
         ] {
             let said = redis(input).unwrap_err();
             assert!(said.starts_with("InvalidData") && said.contains(why), "{said}");

@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead, Bytes, ErrorKind};
 
+use crate::line_reader::UNTERMINATED;
+
 /// The strings of a list, one after the other. An error of the kind `InvalidData` means that the input is not such a list.
 pub(super) struct Strings<R> {
     input: Bytes<R>,
@@ -56,7 +58,11 @@ impl<R: BufRead> Iterator for Strings<R> {
     type Item = io::Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<io::Result<Vec<u8>>> {
-        let first = self.input.find(|byte| !matches!(byte, Ok(b',' | b'\r' | b'\n')))?;
+        let mut is_terminated = self.count == 0;
+        let mut bytes = self.input.by_ref().inspect(|byte| is_terminated = matches!(byte, Ok(b'\n')));
+        let Some(first) = bytes.find(|byte| !matches!(byte, Ok(b',' | b'\r' | b'\n'))) else {
+            return (!is_terminated).then(|| self.invalid(&format!("is the last, and {UNTERMINATED}")));
+        };
         self.count += 1;
         Some(match first {
             Ok(b'"') => self.rest(),

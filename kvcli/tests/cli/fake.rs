@@ -299,6 +299,7 @@ impl Fake {
         let member =
             |(id, client_addr): &(u64, String)| MemberAddress { id: NodeId(*id), name: format!("n{id}"), client_addr: client_addr.clone() };
         Welcome {
+            origin: wire::Origin::Unknown,
             cluster_id: CLUSTER,
             node: NodeId(shared.id),
             applied_index: Index(shared.applied_index),
@@ -396,6 +397,7 @@ impl Shared {
                 self.scans.push(scan);
                 Some(self.page(self.scans.len() as u64))
             }
+            Request::Backup { .. } => Some(Reply::Rejected { reason: RejectedReason::Version }),
             Request::ScanNext { scan } => Some(self.page(*scan)),
         }
     }
@@ -582,6 +584,7 @@ fn name_of(request: &Request<'_>) -> String {
             }
         }
         Request::ScanNext { .. } => "next page".into(),
+        Request::Backup { .. } => "backup".into(),
         Request::Watch(_) => "watch".into(),
         Request::ChangeMembers { .. } => "change of members".into(),
         Request::TransferLeader { .. } => "transfer".into(),

@@ -167,3 +167,45 @@ fn an_interrupted_load_reports_its_progress_even_from_a_slow_pipe() {
     let ran: Ran = Ran::from(child.wait_with_output().unwrap()).expect(130);
     assert!(ran.stderr.contains("\n5 lines done; ") && ran.finish().ends_with(" load --from-line 6"), "{ran:?}");
 }
+
+#[test]
+fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
+    let node = Fake::new(Manner::Serves);
+    node.hold((0..9_u8).map(|key| (vec![key], b"a\tb\n".repeat(20_000))));
+    let backup = run_at(&[&node], ["backup", "-"]).expect(0).stdout;
+    let cases: [(&[u8], &str, &str); 17] = [
+        (&backup[..700_000], "-", "truncated at offset 700000"),
+        (&[b"K", &backup[1..]].concat(), "-", "damaged at offset 0"),
+        (&backup, "--redis", "it is a backup"),
+        (b"\x1f\x8b\x08\tjunk\nmore", "-", "gzip"),
+        (b"\x01\x02\tjunk\nmore\n", "-", "binary"),
+        (b"<html>\n", "--etcd", "error page"),
+        (br#"{"error":"permission denied","code":7}"#, "--etcd", "permission denied"),
+        (b"{}", "--etcd", "no header"),
+        (b"", "--consul", "cut off"),
+        (br#"{"header":{},"members":[]}"#, "--etcd", "unknown field `members`"),
+        (br#"{"header":{},"kvs":[{"key":"YQ=="}],"more":true}"#, "--etcd", "partial"),
+        (br#"{"header":{},"count":"2"}"#, "-", "partial"),
+        (br#"{"header":{},"kvs":[{"key":"YQ=="},{"key":"!"}]}"#, "-", "record 2: the key is not base 64"),
+        (br#"[{"key":"a","flags":0,"value":""},"#, "-", "cut off"),
+        (br#"[{"key":"a","flags":0,"value":""}]"#, "--etcd", "--consul"),
+        (br#"[{"key":"a","value":"true"}]"#, "-", "jq"),
+        (b"k\thalf a val", "-", "without a line feed"),
+    ];
+    for (input, option, why) in cases {
+        let ran = run_reading(&[&node], input, ["load", option]).expect(2);
+        assert!(ran.stderr.contains(why) && writes(&node) == 0, "{why}: {ran:?}");
+    }
+}
+
+#[test]
+fn exports_are_recognised_and_what_they_lose_is_named() {
+    let node = Fake::new(Manner::Serves);
+    let etcd = "{\n \"header\": {}, \"kvs\": [{\"key\": \"YQ==\", \"value\": \"MQ==\", \"lease\": 7}, {\"key\": \"Yg==\"}], \"count\": 2}";
+    let consul = "[\n\t{\"key\": \"c\", \"flags\": 4, \"value\": \"Mw==\"},\n\t{\"key\": \"d/\", \"flags\": 0, \"value\": null}\n]\n";
+    for (input, warning) in [(etcd, "1 keys, such as a, have a lease"), (consul, "1 keys, such as c, have flags")] {
+        let ran = run_reading(&[&node], input.as_bytes(), ["load"]).expect(0);
+        assert!(ran.stderr.contains(warning), "{ran:?}");
+    }
+    assert_eq!(run_at(&[&node], ["dump"]).expect(0).text(), "a\t1\nb\t\nc\t3\nd/\t\n");
+}

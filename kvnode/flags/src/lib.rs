@@ -1,4 +1,4 @@
-//! The command line of `kvnode`. Every flag has an environment variable, `KVNODE_` and its name; the flag wins. Those of `recover` and `restore` have none: these commands
+//! The command line of `kvnode`. Every flag has an environment variable, `KVNODE_` and its name; the flag wins, and an empty variable is unset. Those of `recover` and `restore` have none: these commands
 //! must not run by accident. The flags of `run` are also the keys of its configuration file: see `kvnode/src/config_file.rs`.
 //!
 //! This is a crate of its own because `kvnode` is optimised even for tests, and the code that clap derives takes long to optimise.
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use address::{Address, parse_member, parse_name};
-use clap::{Arg, Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use wire::limits::MEMBERS_MAX;
 
@@ -41,6 +41,7 @@ pub enum Command {
     /// Make DIR a node of a new cluster, or with --join a new member of a running one. Repeating the command changes nothing
     Init(InitArgs),
     /// Run the node whose data is in DIR until SIGTERM or SIGINT
+    #[command(args_override_self = true)]
     Run(Box<RunArgs>),
     /// Check or show the settings of `kvnode run`
     #[command(subcommand)]
@@ -53,7 +54,7 @@ pub enum Command {
     /// After the loss of a majority: compare the surviving directories, and make one the first member of a new cluster
     #[command(after_help = RECOVER_HELP)]
     Recover(RecoverArgs),
-    /// Make an empty DIR the first member of a new cluster that has all keys of a backup. `kvcli backup` makes one
+    /// Make an empty DIR the first member of a new cluster that has the keys, users and leases of a backup. `kvcli backup` makes one
     Restore(RestoreArgs),
     /// Print the content of DIR: identity, segments, batches, entries. Changes nothing. Reports damage and exits 65
     Dump(DumpArgs),
@@ -132,16 +133,36 @@ pub struct InitArgs {
 
 #[derive(Args, Debug)]
 pub struct RunArgs {
-    /// The directory that `kvnode init` made
+    /// The directory that `kvnode init` made, or with --cluster an empty one
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
     pub data_dir: PathBuf,
     /// A TOML file with these settings, such as listen-client = "10.0.0.1:7117". Flags and environment override it. Write -FILE if it may be missing
     #[arg(long, value_name = "FILE", env = "KVNODE_CONFIG")]
     pub config: Option<PathBuf>,
     #[command(flatten)]
+    pub first_start: FirstStartArgs,
+    #[command(flatten)]
     pub addresses: AddressArgs,
     #[command(flatten)]
     pub tuning: Tuning,
+}
+
+/// Options of `run` that matter only while the directory is empty.
+#[derive(Args, Debug)]
+pub struct FirstStartArgs {
+    /// With --cluster: the name of this member
+    #[arg(long, value_name = "NAME", env = "KVNODE_NAME", value_parser = parse_name)]
+    pub name: Option<String>,
+    /// Instead of `kvnode init`. An empty directory joins these members if they expect it, founds a cluster with them if all are new, and otherwise waits.
+    /// An initialised one starts as it is
+    #[arg(long, value_name = "n1=HOST:PORT,...", env = "KVNODE_CLUSTER", value_parser = parse_cluster)]
+    pub cluster: Option<Cluster>,
+    /// When a cluster is founded: distinguishes it from others with the same members
+    #[arg(long, value_name = "TOKEN", env = "KVNODE_CLUSTER_TOKEN")]
+    pub cluster_token: Option<String>,
+    /// When a cluster is founded: the token of the first user, `admin`. Give the same token to all nodes
+    #[arg(long, value_name = "FILE", env = "KVNODE_ADMIN_TOKEN_FILE")]
+    pub admin_token_file: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
@@ -228,6 +249,9 @@ pub struct Tuning {
     pub audit_log: Option<PathBuf>,
     #[command(flatten)]
     pub logging: LogArgs,
+    /// For the status of the node: see `wire::status::NodeSetup::settings`.
+    #[arg(skip)]
+    pub reported: Vec<String>,
 }
 
 /// The options for logging.
@@ -258,6 +282,9 @@ pub struct DevArgs {
     /// Where to serve HTTP, for example 127.0.0.1:7317 [default: nowhere]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_HTTP")]
     pub listen_http: Option<Address>,
+    /// Accept connections from other machines, or from outside its container, without TLS
+    #[arg(long, env = "KVNODE_INSECURE")]
+    pub insecure: bool,
     #[command(flatten)]
     pub logging: LogArgs,
 }
@@ -270,6 +297,9 @@ pub struct RecoverArgs {
     /// Make DIR the only member of a new cluster, with this name and address for nodes. The members of the old cluster cannot join it again
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
     pub new_cluster: Option<(String, Address)>,
+    /// The first position of the new cluster, if the clock is wrong. No earlier cluster may have reached it [default: microseconds since 2026]
+    #[arg(long, value_name = "N", requires = "new_cluster")]
+    pub position: Option<u64>,
     /// Append to FILE the writes of the old log that the new cluster applies, as `kvnode run --apply-trace` does
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
     pub apply_trace: Option<PathBuf>,
@@ -277,7 +307,7 @@ pub struct RecoverArgs {
 
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
-    /// The file that `kvcli backup` has written
+    /// The file that `kvcli backup` has written; -: standard input
     #[arg(long, value_name = "FILE")]
     pub backup: PathBuf,
     /// The data directory of the new node; it must be empty or not exist yet
@@ -286,7 +316,10 @@ pub struct RestoreArgs {
     /// The member's name, and its address for nodes. Other members are added later: kvcli member add
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
     pub new_cluster: (String, Address),
-    /// The token of the first user, `admin`, as for `kvnode init`: a backup has no users
+    /// The first position of the new cluster, if the clock is wrong. No earlier cluster may have reached it [default: microseconds since 2026]
+    #[arg(long, value_name = "N")]
+    pub position: Option<u64>,
+    /// Make `admin` an admin with only this token, for a backup without users or after its token was lost. FILE is created if it is missing
     #[arg(long, value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
 }
@@ -303,7 +336,34 @@ pub fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
     let command = Cli::command().mut_subcommand("run", |run| run.mut_args(change));
     let run = command.find_subcommand("run").expect("it is defined above");
     let flags: Vec<Arg> = run.get_arguments().map(|flag| flag.clone().required(false)).collect();
-    command.mut_subcommand("config", |config| config.mut_subcommands(|action| action.args(&flags)))
+    without_void_variables(command.mut_subcommand("config", |config| config.mut_subcommands(|action| action.args(&flags))))
+}
+
+/// Ways to say one thing, which exclude each other. The way of the stronger source counts: flags, then variables, then the file.
+const ALTERNATIVES: [[&[&str]; 2]; 2] =
+    [[&["tls"], &["tls-cert", "tls-key", "tls-ca"]], [&["join"], &["cluster", "cluster-token", "admin-token-file"]]];
+
+fn alternatives(flag: &Arg) -> impl Iterator<Item = &'static str> {
+    let both_ways = ALTERNATIVES.into_iter().flat_map(|[one, other]| [(one, other), (other, one)]);
+    both_ways.filter(|(own, _)| own.contains(&flag.get_long().unwrap_or_default())).flat_map(|(_, other)| other).copied()
+}
+
+fn is_on_command_line(name: &str) -> bool {
+    std::env::args_os().any(|word| word.to_string_lossy().split('=').next().and_then(|flag| flag.strip_prefix("--")) == Some(name))
+}
+
+/// Whether a flag or a variable of this process excludes this setting of the configuration file.
+pub fn is_overridden(flag: &Arg) -> bool {
+    let variable = |name: &str| std::env::var_os(format!("KVNODE_{}", name.to_uppercase().replace('-', "_")));
+    alternatives(flag).any(|name| is_on_command_line(name) || variable(name).is_some_and(|value| !value.is_empty()))
+}
+
+/// Ignores the variables that are empty, or that a flag of this process excludes.
+fn without_void_variables(command: clap::Command) -> clap::Command {
+    command.mut_subcommands(without_void_variables).mut_args(|flag| {
+        let value = flag.get_env().and_then(std::env::var_os);
+        if value.is_some_and(|value| value.is_empty() || alternatives(&flag).any(is_on_command_line)) { flag.env(None) } else { flag }
+    })
 }
 
 impl TlsArgs {
@@ -332,7 +392,8 @@ impl Default for Tuning {
             #[command(flatten)]
             tuning: Tuning,
         }
-        TuningOnly::parse_from([""; 1]).tuning
+        let matches = without_void_variables(TuningOnly::command()).get_matches_from([""; 1]);
+        TuningOnly::from_arg_matches(&matches).expect("they were parsed for it").tuning
     }
 }
 

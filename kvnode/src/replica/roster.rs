@@ -29,7 +29,7 @@ impl Roster {
             level,
             formed,
             members: members.image(),
-            removed: members.removed().to_vec(),
+            removed: members.removed_image(),
         }
         .encode(&mut bytes);
         data::Roster { is_sole_voter: members.membership().is_sole_voter(me), bytes }
@@ -38,10 +38,6 @@ impl Roster {
     pub(crate) fn decode(roster: &data::Roster) -> Option<Roster> {
         let (index, head) = roster.bytes.split_first_chunk()?;
         let (Record::Head(head), _) = decode_record(head).ok()?? else { return None };
-        Some(Roster {
-            index: Index(u64::from_le_bytes(*index)),
-            members: Members::restored(head.formed, &head.members, head.removed),
-            level: head.level,
-        })
+        Some(Roster { index: Index(u64::from_le_bytes(*index)), members: Members::of_head(&head), level: head.level })
     }
 }

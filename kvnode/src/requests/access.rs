@@ -94,9 +94,11 @@ impl Node {
             Request::ScanNext { .. } | Request::Leases { .. } | Request::Locks { .. } => need_any(user, Role::Read),
             Request::WaitLock { name, unused: false, .. } => need(user, Role::Read, name),
             Request::WaitLock { name, token, unused: true, .. } => self.need_claim(user, name, token),
-            Request::Users | Request::ChangeMembers { .. } | Request::TransferLeader { .. } | Request::PinLevel { .. } => {
-                need(user, Role::Admin, b"")
-            }
+            Request::Users
+            | Request::Backup { .. }
+            | Request::ChangeMembers { .. }
+            | Request::TransferLeader { .. }
+            | Request::PinLevel { .. } => need(user, Role::Admin, b""),
             Request::Write { command } => {
                 let Ok(Command::Write { call, op }) = Command::decode(command) else { return need(user, Role::Admin, b"") };
                 self.authorize_write(user, &op)?;

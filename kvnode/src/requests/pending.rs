@@ -5,6 +5,7 @@ use raft::{Index, ReadId};
 use wire::{BusyReason, Command, RejectedReason, Reply};
 
 use super::audit::Audit;
+use super::backups::Backups;
 use super::cached::{CachedWrites, Since};
 use super::forwarding::Forwarding;
 use super::operators::WaitingOperators;
@@ -24,6 +25,7 @@ pub(crate) struct Requests {
     pub(crate) writes: WaitingWrites,
     pub(crate) reads: WaitingReads,
     pub(crate) scans: Scans,
+    pub(crate) backups: Backups,
     pub(crate) watches: Watches,
     pub(crate) staleness: Staleness,
     pub(crate) operators: WaitingOperators,
@@ -55,6 +57,7 @@ impl Requests {
             writes: WaitingWrites::default(),
             reads: WaitingReads::default(),
             scans: Scans::new(page_bytes_max),
+            backups: Backups::default(),
             watches: Watches::new(seed),
             staleness: Staleness::default(),
             operators: WaitingOperators::default(),
@@ -137,6 +140,7 @@ impl Requests {
     pub(crate) fn state_replaced(&mut self, applied: Index) {
         self.audit.skip_to(applied);
         self.scans = Scans::new(self.page_bytes_max);
+        self.backups = Backups::default();
     }
 
     pub(super) fn deferred_of(&mut self, account: &Rc<Account>) -> &mut Deferred {

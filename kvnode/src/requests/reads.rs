@@ -31,6 +31,8 @@ pub(crate) enum ReadQuery {
     StaleScan(Range),
     /// The next page of the scan with this id.
     Page(u64),
+    /// The part of a backup with this number.
+    Backup(u64),
     /// The changes in a range after a position.
     Changes(Range, Index),
     /// Leases with a higher id.
@@ -53,6 +55,7 @@ impl ReadQuery {
             }
             ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => range.request(),
             ReadQuery::Page(scan) => Request::ScanNext { scan: *scan },
+            ReadQuery::Backup(part) => Request::Backup { part: *part },
             ReadQuery::Leases(after) => Request::Leases { after: *after },
             ReadQuery::Claim((name, token)) => Request::WaitLock { name, token: *token, wait_ms: 0, unused: false },
             ReadQuery::Claims((from, after)) => Request::Locks { from, after: *after },

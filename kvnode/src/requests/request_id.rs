@@ -72,7 +72,7 @@ impl RequestKind {
         match request {
             Request::Write { .. } => RequestKind::Write,
             Request::Get { .. } | Request::GetStale { .. } | Request::GetMany { .. } => RequestKind::Get,
-            Request::Scan(_) | Request::ScanNext { .. } => RequestKind::Scan,
+            Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. } => RequestKind::Scan,
             Request::Watch(_) | Request::WaitLock { .. } => RequestKind::Watch,
             Request::Status
             | Request::Members

@@ -84,6 +84,10 @@ impl Server {
                 self.admit(key, ConnectionState::Client(client), |out| wire::encode_welcome(&welcome, out));
             }
             (Some(Hello::Peer { cluster_id, purpose, peer }), ListenerKind::Peer) => {
+                if cluster_id != self.cluster_id && self.node.is_expected_by(&peer) {
+                    self.check_certificate(key, &peer.name, None)?;
+                    self.invited_by = Some((peer.peer_addr.clone(), peer.name.clone()));
+                }
                 self.node.check_cluster("node", cluster_id).map_err(CloseReason::Refuse)?;
                 self.check_certificate(key, &peer.name, Some(peer.node))?;
                 self.node.greeted(&peer).map_err(|refused| self.refuse_peer(peer.node, refused, now))?;

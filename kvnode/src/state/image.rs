@@ -49,7 +49,7 @@ impl ImageEncoder {
             level: level.clone(),
             formed: members.formed(),
             members: members.image(),
-            removed: members.removed().to_vec(),
+            removed: members.removed_image(),
         };
         ImageEncoder {
             head: Some(head),
@@ -177,7 +177,8 @@ impl Loading {
         }
     }
 
-    fn record(&mut self, record: Record<'_>) -> Result<(), ImageError> {
+    /// Adds the next record.
+    pub(crate) fn record(&mut self, record: Record<'_>) -> Result<(), ImageError> {
         let has_keys = self.keyspace.key_count() > 0;
         let Keyspace { leases, locks, .. } = &mut self.keyspace;
         match (record, &self.head) {
@@ -226,7 +227,7 @@ impl Loading {
         let Some(head) = head.filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts) else {
             return Err(found);
         };
-        let members = Members::restored(head.formed, &head.members, head.removed);
+        let members = Members::of_head(&head);
         let state = State {
             keyspace: keyspace.with_deleted_version_max(head.deleted_version_max),
             sessions,
@@ -438,7 +439,7 @@ mod tests {
             level: wire::ClusterLevel::first(),
             formed: true,
             members: Vec::new(),
-            removed: Vec::new(),
+            removed: Default::default(),
         };
         head.encode(&mut unordered);
         session(1).encode("", &mut unordered);
@@ -451,7 +452,7 @@ mod tests {
         let mut state = State::with_members();
         state.level = wire::ClusterLevel { level: wire::LEVEL_MAX + 1, version: "9.8.7".to_owned(), pinned: None };
         let mut content = state.take(1 << 20, |_| {});
-        content.extend_from_slice(b"\0\0xy"); // no removed names, and a later field of the head, which is the only record
+        content.extend_from_slice(b"\0\0\0y"); // no removed members, and a later field of the head, which is the only record
         let len = u32::from_le_bytes(content[1..5].try_into().unwrap()) + 4;
         content[1..5].copy_from_slice(&len.to_le_bytes());
         content.extend_from_slice(&[4, 0, 0, 0, 0]); // a record of an unknown type

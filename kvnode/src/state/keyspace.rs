@@ -247,7 +247,7 @@ impl Keyspace {
         self.slots_digest.wrapping_add(mix(self.deleted_version_max)).wrapping_add(self.leases.digest()).wrapping_add(self.locks.digest())
     }
 
-    /// With the highest version of a deleted key that a snapshot or backup gives.
+    /// With the highest version of a deleted key that a snapshot gives.
     pub(crate) fn with_deleted_version_max(self, deleted_version_max: u64) -> Keyspace {
         Keyspace { deleted_version_max, ..self }
     }
@@ -264,6 +264,31 @@ impl Keyspace {
             self.data_bytes += weight(key, value.len());
         }
         is_valid
+    }
+
+    /// Ends all claims, and lets every key count as written at `position`, with that number as its version. An entry raises the highest version by
+    /// one at most, so no version has ever been above its position. No view may be open.
+    pub(crate) fn renumber(&mut self, position: Index) {
+        const KEYS_AT_ONCE: usize = 1024;
+        for claim in self.locks.list(ClaimId::default()).map(|claim| (claim.name.into(), claim.token)).collect::<Vec<ClaimId>>() {
+            self.release(&claim);
+        }
+        (self.deleted_version_max, self.slots_digest) = (position.0, 0);
+        let mut keys: Vec<Key> = Vec::new();
+        loop {
+            let from = keys.last().map_or(Bound::Unbounded, |last| Bound::Excluded(&last[..]));
+            keys = self.map.iter_from(from).take(KEYS_AT_ONCE).map(|(key, _)| Key::from(key)).collect();
+            if keys.is_empty() {
+                return;
+            }
+            for key in &keys {
+                let new = self.map.write(key, |old| {
+                    let old = old.expect("the key was just listed");
+                    Slot { version: position.0, modified: position, ..old.with(NewValue { kept_len: old.value.len(), added: &[] }) }
+                });
+                self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums(key), &new, new.value.len()));
+            }
+        }
     }
 
     /// Prepares this keyspace to replace another: its views get new ids, so that a reader of an old view cannot continue in one of these.

@@ -9,7 +9,13 @@ use data::InitialMember;
 use raft::{EntryHeader, EntryKind, Membership, NodeId, Term};
 use wire::command::{Announce, Member, MemberRole};
 use wire::hello::MemberAddress;
+use wire::image::{ImageHead, RemovedImage};
 use wire::limits::MEMBERS_MAX;
+
+use crate::state::hash::mix;
+
+/// The first of the first members. No later member gets its id.
+const FOUNDER: NodeId = NodeId(1);
 
 #[derive(Clone, Default)]
 pub(crate) struct Members {
@@ -17,6 +23,8 @@ pub(crate) struct Members {
     formed: bool,
     /// The names of the last `MEMBERS_MAX` members that were removed and not added again.
     removed: Vec<String>,
+    /// The origin, once `FOUNDER` is removed.
+    kept_origin: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -30,6 +38,7 @@ struct Record {
 impl Members {
     /// Replaces the membership. Announcements are kept.
     pub(crate) fn set(&mut self, members: Vec<Member>) {
+        self.kept_origin = self.origin().filter(|_| members.iter().all(|member| member.id != FOUNDER));
         let mut old = std::mem::take(&mut self.records);
         for Member { id, name, peer_addr, role } in members {
             let announced = old.remove(&id).and_then(|record| record.announced);
@@ -47,7 +56,23 @@ impl Members {
             let Member { id, name, peer_addr, role } = member.clone();
             (id, Record { name, peer_addr, role, announced: announced.clone() })
         };
-        Members { records: members.iter().map(record).collect(), formed, removed }
+        Members { records: members.iter().map(record).collect(), formed, removed, kept_origin: None }
+    }
+
+    /// From the head of a snapshot.
+    pub(crate) fn of_head(head: &ImageHead) -> Members {
+        Members { kept_origin: head.removed.origin, ..Members::restored(head.formed, &head.members, head.removed.names.clone()) }
+    }
+
+    /// Distinguishes this cluster from others that were initialised with the same arguments: a hash of the disk id of `FOUNDER`.
+    pub(crate) fn origin(&self) -> Option<u64> {
+        let hash = |founder: &Announce| founder.disk_id.0.to_le_bytes().into_iter().fold(0, |hash, byte| mix(hash ^ u64::from(byte)));
+        self.announced(FOUNDER).map(hash).or(self.kept_origin)
+    }
+
+    /// For a snapshot: what is kept of removed members.
+    pub(crate) fn removed_image(&self) -> RemovedImage {
+        RemovedImage { names: self.removed.clone(), origin: self.kept_origin }
     }
 
     /// For a snapshot: every member with its announcement.

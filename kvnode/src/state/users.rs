@@ -121,10 +121,15 @@ impl Users {
     /// Adds the first admin, unless there is an admin already.
     pub(crate) fn add_admin(&mut self, token: TokenHash) {
         if !self.are_enforced() {
-            let grants = vec![Grant { role: Role::Admin, prefix: Vec::new() }];
-            self.table.insert(FIRST_ADMIN.to_owned(), User { name: FIRST_ADMIN.to_owned(), tokens: vec![token], grants });
-            self.update();
+            self.set_admin(token);
         }
+    }
+
+    /// Makes `FIRST_ADMIN` an admin of all keys, with only this token.
+    pub(crate) fn set_admin(&mut self, token: TokenHash) {
+        let grants = vec![Grant { role: Role::Admin, prefix: Vec::new() }];
+        self.table.insert(FIRST_ADMIN.to_owned(), User { name: FIRST_ADMIN.to_owned(), tokens: vec![token], grants });
+        self.update();
     }
 
     /// Adds a user from a snapshot. Returns false if it does not sort after the last one.

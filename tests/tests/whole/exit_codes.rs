@@ -208,7 +208,7 @@ fn kvnode_exits_0_64_65_74_and_78() {
     // 78: the command line is correct, but does not match the directory.
     expect(78, run(&cluster.path().join("nowhere"), &free), &["kvnode init", "nowhere"]);
     expect(75, run(&data_dir, &free), &[&cluster.pid(0).to_string()]); // in use
-    let init = ["init", "--name", "n1", "--cluster", "n1=127.0.0.1:4242", "--data-dir", data_dir.to_str().expect("text")];
+    let init = ["init", "--name", "n2", "--cluster", "n2=127.0.0.1:4242", "--data-dir", data_dir.to_str().expect("text")];
     expect(78, Ran::kvnode(init), &["127.0.0.1:4242", "nothing was changed"]);
 
     // 0: SIGTERM.

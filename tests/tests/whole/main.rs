@@ -19,6 +19,7 @@ mod diverged; // a node with a different state stops
 mod doctor; // `kvcli doctor`
 mod endpoints; // a client finds the cluster through any node
 mod exit_codes; // every exit code
+mod first_start; // one start command, whatever has happened
 mod http; // `--listen-http`, with curl
 mod invalid_bytes; // connections with invalid bytes
 mod ipv6; // all features with IPv6 addresses

@@ -85,6 +85,7 @@ fn record(dir: &Path) {
     raw.request(1, &Request::Write { command: &command });
     assert!(matches!(raw.reply(), (1, Reply::Written(_))));
     let token = Token {
+        origin: None,
         purpose: Purpose::Write,
         cluster_id: welcome.cluster_id,
         session: call.session,

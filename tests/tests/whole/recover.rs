@@ -8,7 +8,7 @@ use raft::Index;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, Ran, place, programs};
-use wire::{CallId, Frame, Hello, Op, RefusedReason, Reply, Request, SessionId, Written};
+use wire::{CallId, Frame, Hello, Op, RefusedReason, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
 
@@ -18,15 +18,12 @@ fn recover(dirs: &[&Path], more: &[&str]) -> Ran {
 }
 
 /// Sends the same `incr` each time, as a client that repeats a call.
-fn incr(client_addr: &str, birth_index: Index) -> Written {
+fn incr(client_addr: &str, birth_index: Index) -> Reply {
     let (mut raw, _) = Raw::client(client_addr);
     let (mut command, call) = (Vec::new(), CallId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 });
     wire::encode_write(&call, &Op::Incr { key: b"visits", amount: 1 }, &mut command);
     raw.request(1, &Request::Write { command: &command });
-    match raw.reply() {
-        (1, Reply::Written(written)) => written,
-        other => panic!("{other:?}"),
-    }
+    raw.reply().1
 }
 
 #[test]
@@ -37,7 +34,7 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
     }
     let leader = cluster.leader();
     let (_, welcome) = Raw::client(&cluster.nodes[leader].client_addr);
-    let written = incr(&cluster.nodes[leader].client_addr, welcome.applied_index);
+    assert!(matches!(incr(&cluster.nodes[leader].client_addr, welcome.applied_index), Reply::Written(_)));
     let before = cluster.kvcli(["dump"]).expect_code(0).stdout;
     cluster.kill_all();
     let survivor = cluster.nodes.swap_remove(leader);
@@ -61,7 +58,7 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
     cluster.wait_healthy();
     assert_eq!(cluster.kvcli(["dump"]).expect_code(0).stdout, before);
     let client_addr = cluster.nodes[0].client_addr.clone();
-    assert_eq!(incr(&client_addr, welcome.applied_index), written, "a repeated call is not run again");
+    assert_eq!(incr(&client_addr, welcome.applied_index), Reply::SessionExpired, "a repeated call is not run again");
 
     let first = cluster.nodes[0].name.clone();
     join(&mut cluster, &["add"], "n4");

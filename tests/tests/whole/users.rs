@@ -74,7 +74,7 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
         (&["scan"], "app may not read all keys"),
         (&["watch", "--with-state"], "app may not read all keys"),
         (&["dump"], "app may not read all keys"),
-        (&["backup", &backup], "app may not read all keys"),
+        (&["backup", &backup], "app may not administer all keys"),
         (&["put", "other", "1"], "app may not write other"),
         (&["delete", "--all"], "app may not write all keys"),
         (&["lock", "other", "--", "true"], "app may not write other"),

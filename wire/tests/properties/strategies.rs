@@ -119,7 +119,15 @@ fn member_addresses() -> impl Strategy<Value = Vec<MemberAddress>> {
 /// The answer to a client.
 pub(crate) fn welcome() -> impl Strategy<Value = Result<Welcome, Refused>> {
     let welcome = (cluster_id(), node(), index(), option::of(node()), member_addresses(), text(VERSION_LEN_MAX)).prop_map(
-        |(cluster_id, node, applied_index, leader, members, version)| Welcome { cluster_id, node, applied_index, leader, members, version },
+        |(cluster_id, node, applied_index, leader, members, version)| Welcome {
+            cluster_id,
+            node,
+            applied_index,
+            leader,
+            members,
+            version,
+            origin: wire::Origin::Known(node.0),
+        },
     );
     prop_oneof![welcome.prop_map(Ok), refused().prop_map(Err)]
 }
@@ -324,6 +332,9 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
             .prop_map(|(position, last, claims, holders, time_ms)| Reply::Locks { position, last, claims, holders, time_ms }),
         node().prop_map(|leader| Reply::Transferred { leader }),
         (text(MESSAGE_LEN_MAX), any::<bool>()).prop_map(|(message, denied)| Reply::Refused { message, denied }),
+        (index(), any::<(u64, u64, bool, Vec<u8>)>()).prop_map(|(position, (time_ms, total_len, last, records))| Reply::Backup(
+            wire::BackupPart { position, time_ms, total_len, last, records }
+        )),
         (index(), vec(user(), 0..4)).prop_map(|(position, users)| Reply::Users { position, users }),
         text(MESSAGE_LEN_MAX).prop_map(|message| Reply::Unavailable { message }),
     ]
@@ -390,6 +401,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                     repairs: disk_full.into(),
                     damage: "a file".into(),
                     refilling: disk_full,
+                    settings: vec!["insecure".into()],
                     copy_on_write: disk_full,
                     unreached: leader.into_iter().collect(),
                     audit_stalled: true,

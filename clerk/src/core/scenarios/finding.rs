@@ -188,6 +188,7 @@ fn with_endpoints_of_two_clusters_the_first_to_answer_is_used() {
     script.reply(&seen, &status_at(10));
     script.outcome(first).unwrap();
     let other = wire::Welcome {
+        origin: wire::Origin::Unknown,
         cluster_id: ClusterId(9),
         node: raft::NodeId(2),
         applied_index: Index(1),

@@ -166,7 +166,7 @@ fn a_resumed_write_is_never_reported_as_not_done() {
 
 fn token_of(cluster_id: ClusterId, purpose: Purpose) -> Token {
     let op_digest = Token::digest_of(&put("k")).expect("a write");
-    Token { purpose, cluster_id, session: SESSION, birth_index: Index(3), seq: 7, op_digest }
+    Token { purpose, cluster_id, origin: None, session: SESSION, birth_index: Index(3), seq: 7, op_digest }
 }
 
 #[test]

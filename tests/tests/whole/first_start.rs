@@ -1,0 +1,134 @@
+//! One start command, whatever has happened to the cluster; and clients that outlive their cluster.
+
+use clerk::{ClerkError, Driver, Op, Options, Purpose, Token};
+use tests::raw::Raw;
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, Ran, wait_until};
+use wire::{Origin, SessionId};
+
+use crate::members::{join, wait_for_voters};
+
+fn driver(cluster: &Cluster) -> Driver {
+    Driver::new(cluster.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("valid endpoints")
+}
+
+fn wipe(cluster: &Cluster, number: usize) {
+    std::fs::remove_dir_all(&cluster.nodes[number].data_dir).expect("its directory");
+}
+
+fn wait_until_said(cluster: &Cluster, number: usize, text: &str) {
+    wait_until(&format!("its log says {text:?}"), WAIT_MAX, || cluster.log(number).contains(text));
+}
+
+#[test]
+fn empty_directories_found_a_cluster_only_if_all_are_empty() {
+    let mut cluster = Cluster::prepare(3);
+    for number in 0..3 {
+        wipe(&cluster, number);
+        cluster.nodes[number].run_args = vec![format!("--name=n{}", number + 1), format!("--cluster={}", cluster.members)];
+    }
+    cluster.start_all();
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    cluster.wait_equal();
+    (0..3).for_each(|number| assert!(cluster.terminate(number).success()));
+
+    // A majority is empty, and the node with the data is down.
+    for number in [1, 2] {
+        wipe(&cluster, number);
+        std::fs::remove_file(&cluster.nodes[number].log_file).expect("its log");
+        cluster.start_node(number);
+    }
+    wait_until_said(&cluster, 2, "It waits for n1");
+    cluster.start_node(0);
+    wait_until_said(&cluster, 2, "kvcli member replace n3 n3=");
+    assert!(!cluster.nodes[2].data_dir.join("identity").exists());
+    assert!(cluster.terminate(2).success());
+
+    cluster.kill(0);
+    Ran::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
+    cluster.start_all();
+    for number in [1, 2] {
+        let member = format!("n{}={}", number + 1, cluster.nodes[number].peer_addr);
+        wait_until_said(&cluster, number, &format!("kvcli member add {member}"));
+        cluster.kvcli(["member", "add", &member]).expect_code(0);
+    }
+    wait_for_voters(&cluster, &["n1", "n2", "n3"]);
+    cluster.kill_all();
+    cluster.start_all();
+    assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"v");
+}
+
+#[test]
+fn machines_that_run_init_at_every_start_join_a_recovered_cluster() {
+    let mut cluster = Cluster::start(2);
+    cluster.kill_all();
+    Ran::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
+    wipe(&cluster, 1);
+    (0..2).for_each(|number| drop(cluster.init(number).expect_code(0)));
+    cluster.start_all();
+    cluster.kvcli_at([0], ["member", "add", &format!("n2={}", cluster.nodes[1].peer_addr)]).expect_code(0);
+    wait_for_voters(&cluster, &["n1", "n2"]);
+    (0..2).for_each(|number| drop(cluster.init(number).expect_code(0)));
+}
+
+#[test]
+fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
+    let mut cluster = Cluster::prepare(2);
+    let mut clerk = driver(&cluster);
+    // Both times the client connects before the cluster is formed.
+    let mut connect_and_put = |cluster: &mut Cluster| {
+        cluster.start_node(0);
+        wait_until("it answers", WAIT_MAX, || clerk.status(&cluster.nodes[0].client_addr).is_ok());
+        cluster.start_node(1);
+        cluster.wait_healthy();
+        let call = clerk.submit(Op::Put { key: b"k", value: b"old" }.into(), WAIT_MAX);
+        clerk.wait(call)
+    };
+    connect_and_put(&mut cluster).expect("its own cluster");
+    cluster.wait_equal();
+    let (_, welcome) = Raw::client(&cluster.nodes[0].client_addr);
+    cluster.kill_all();
+    for number in 0..2 {
+        wipe(&cluster, number);
+        cluster.init(number).expect_code(0);
+    }
+    let refused = connect_and_put(&mut cluster);
+    assert!(matches!(refused, Err(ClerkError::Refused { .. })), "{refused:?}");
+
+    let Origin::Known(origin) = welcome.origin else { panic!("{welcome:?}") };
+    let op_digest = Token::digest_of(&Op::Put { key: b"k", value: b"old" }.into()).expect("a write");
+    let (cluster_id, origin, birth_index) = (welcome.cluster_id, Some(origin), raft::Index(1));
+    let token = Token { purpose: Purpose::Write, cluster_id, origin, session: SessionId(7), birth_index, seq: 1, op_digest };
+    cluster.kvcli(["--resume", &token.to_string(), "put", "k", "old"]).expect_code(5).expect_says(&["another cluster"]);
+    cluster.kvcli(["get", "k"]).expect_code(1);
+}
+
+#[test]
+fn a_successor_gets_the_settings_and_keeps_the_origin() {
+    let mut cluster = Cluster::prepare(1);
+    cluster.serve_http();
+    cluster.nodes[0].run_args.extend(["--max-log-entries=1", "--election-ticks=40"].map(String::from));
+    cluster.start_all();
+    cluster.wait_healthy();
+    let origin = |cluster: &Cluster| Raw::client(&cluster.nodes[0].client_addr).1.origin;
+    let first = origin(&cluster);
+    join(&mut cluster, &["add"], "n2");
+    wait_for_voters(&cluster, &["n1", "n2"]);
+    let status = driver(&cluster).status(&cluster.nodes[1].client_addr).expect("it runs");
+    assert_eq!([status.setting("election-ticks"), status.setting("listen-http")], [Some("40"), Some(&cluster.http_addr(1))]);
+
+    cluster.kill(1);
+    cluster.nodes[1].run_args = vec!["--max-log-entries=1".to_owned()];
+    cluster.start_node(1);
+    let doctor = || String::from_utf8(cluster.kvcli(["doctor"]).stdout).expect("text");
+    wait_until("the difference is found", WAIT_MAX, || doctor().contains("serve HTTP and metrics: n1 yes, n2 no"));
+
+    cluster.kvcli(["member", "remove", "n1", "--force"]).expect_code(0);
+    let removed = cluster.clerk().put("k", "v").expect("n2 leads").position.0;
+    cluster.nodes.remove(0);
+    wait_until("a snapshot lacks n1", WAIT_MAX, || cluster.status().number("n2", "snapshot_index") >= Some(removed));
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_healthy();
+    assert_eq!(origin(&cluster), first);
+}
