@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clerk::overview::{Problem, Row};
 use clerk::{Driver, Overview, Reason, Verdict};
 use serde::Serialize;
-use wire::health::{NO_LEADER, Rule};
+use wire::health::{NO_LEADER, Rule, SHARED_SETTINGS};
 use wire::status::NodeSetup;
 use wire::{NodeStatus, RefusedReason};
 
@@ -130,7 +130,7 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
 
 fn steps(row: &Row, rule: &Rule) -> Vec<String> {
     let peer_addr = row.member.as_ref().map_or("HOST:PORT", |member| &member.peer_addr);
-    rule.next.iter().map(|step| step.replace("NAME", row.name()).replace("HOST:PORT", peer_addr)).collect()
+    rule.steps(row.name(), peer_addr)
 }
 
 /// The other findings of members, and their differences.
@@ -152,14 +152,10 @@ fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
     let mut add = |finding: &str, found: String, next: &str| {
         findings.push(Finding { member: None, finding: format!("{finding}: {found}"), next: vec![next.to_owned()] });
     };
-    if let Some(found) = differing(nodes, |node| Some(node.version.clone())) {
-        let next = "install the newest on the others, one after the other, and after each: kvcli wait --all";
-        add("members run different versions", found, next);
-    }
-    let timing = |setup: &NodeSetup| format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000);
-    if let Some(found) = differing(nodes, |node| node.setup.as_ref().map(timing)) {
-        let next = "use the same --tick, --election-ticks and --heartbeat-ticks on all: kvnode config show";
-        add("members have different election timeouts and heartbeats", found, next);
+    for setting in &SHARED_SETTINGS {
+        if let Some(found) = differing(nodes, setting.value) {
+            add(setting.summary, found, setting.next);
+        }
     }
     // By default the limit follows the memory of the machine, which differs a little between equal machines.
     let limits = || nodes.iter().filter_map(|node| node.max_data_bytes);

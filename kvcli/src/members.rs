@@ -3,9 +3,12 @@
 use std::io::Write;
 
 use address::Address;
+use clerk::overview::Row;
 use clerk::{Answer, Ask, MemberChange, MemberRole, Overview, Verdict};
 use serde::Serialize;
 use text::table;
+use text::words::quote;
+use wire::NodeStatus;
 
 use crate::calls;
 use crate::cli::{MemberCommand, Mode};
@@ -18,6 +21,9 @@ const COLUMNS: [&str; 6] = ["MEMBER", "ROLE", "PEER ADDRESS", "CLIENT ADDRESS", 
 
 /// The port for clients of the first node on a machine.
 const CLIENT_PORT: u16 = 7117;
+
+/// The same for HTTP.
+const HTTP_PORT: u16 = 7317;
 
 pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Failure> {
     let named = |(name, address): (String, Address)| (name, address.to_string());
@@ -147,31 +153,86 @@ fn list(settings: &Settings) -> Result<(), Failure> {
     })
 }
 
-/// The command that makes a machine the new member, or one of the first. If other members listen for clients on the same host, the next port is free, most likely. With TLS
-/// it names the files as `kvnode certs` does.
+/// The command that makes a machine the new member, or one of the first, with the settings of another member. If none tells its settings, the file
+/// for TLS is named as `kvnode certs` does.
 pub(crate) fn start_line(overview: &Overview, name: &str, peer_addr: &str, has_tls: bool) -> String {
-    let members = || overview.rows.iter().filter_map(|row| row.member.as_ref()).filter(|member| member.name != name);
-    let leader = members().find(|member| Some(member.id) == overview.leader).or_else(|| members().next());
-    let join = leader.map_or("HOST:PORT", |leader| &leader.peer_addr);
-    let listen = match peer_addr.parse::<Address>() {
-        Ok(peer) => {
-            let others = members().filter_map(|member| member.client_addr.parse::<Address>().ok());
-            let same_host = others.filter(|other| other.with_port(0) == peer.with_port(0)).map(|other| other.port);
-            peer.with_port(same_host.max().map_or(CLIENT_PORT, |port| port.wrapping_add(1).max(1))).to_string()
+    let members = || overview.rows.iter().filter_map(|row| row.member.as_ref());
+    let others = || members().filter(|member| member.name != name);
+    let mut nodes: Vec<&NodeStatus> =
+        overview.rows.iter().filter(|row| row.member.is_some() && row.name() != name).filter_map(Row::status).collect();
+    nodes.sort_by_key(|node| Some(node.id) != overview.leader);
+
+    let parse = |text: &str| text.parse::<Address>().ok();
+    let clients: Vec<Address> = others().filter_map(|member| parse(&member.client_addr)).collect();
+    let http_of = |node: &&NodeStatus| Some(parse(&node.client_addr)?.with_port(parse(node.setting("listen-http")?)?.port));
+    let http: Vec<Address> = nodes.iter().filter_map(http_of).collect();
+    let mut taken: Vec<Address> =
+        members().filter_map(|member| parse(&member.peer_addr)).chain(clients.clone()).chain(http.clone()).collect();
+    let mut listen = |others: &[Address], default: u16| match parse(peer_addr) {
+        Some(peer) => free_address(&peer, others, default, &mut taken).to_string(),
+        None => format!("HOST:{default}"),
+    };
+    let mut run = format!(" --listen-client {}", listen(&clients, CLIENT_PORT));
+    if !http.is_empty() {
+        run += &format!(" --listen-http {}", listen(&http, HTTP_PORT));
+    }
+
+    let mut tls = String::new();
+    // The member that was given most is the least likely to lack something.
+    if let Some(model) = nodes.iter().rev().max_by_key(|node| node.settings().count()) {
+        for (setting, value) in
+            model.settings().filter(|(setting, _)| !setting.starts_with("listen-") && !setting.starts_with("advertise-"))
+        {
+            let is_tls = setting.starts_with("tls");
+            let value = if is_tls || setting == "audit-log" { renamed(value, &model.name, name) } else { value.to_owned() };
+            let words = [format!("--{setting}"), value].into_iter().filter(|word| !word.is_empty());
+            if is_tls { &mut tls } else { &mut run }.extend(words.map(|word| format!(" {}", quote(word.as_bytes()))));
         }
-        Err(_) => format!("HOST:{CLIENT_PORT}"),
-    };
-    let tls = match has_tls {
-        true => format!(" --tls certs/node-{name}.pem"),
-        false => String::new(),
-    };
+    }
+    if has_tls && tls.is_empty() {
+        tls = format!(" --tls certs/node-{name}.pem");
+    }
     let how = match overview.verdict {
         Verdict::Forming => {
-            let members = overview.rows.iter().filter_map(|row| row.member.as_ref());
-            let members: Vec<String> = members.map(|member| format!("{}={}", member.name, member.peer_addr)).collect();
+            let members: Vec<String> = members().map(|member| format!("{}={}", member.name, member.peer_addr)).collect();
             format!("--cluster {}", members.join(","))
         }
-        _ => format!("--join {join}{tls}"),
+        _ => format!("--join {}{tls}", nodes.first().map_or("HOST:PORT", |node| &node.peer_addr)),
     };
-    format!("kvnode init --data-dir {name} --name {name} {how} && kvnode run --data-dir {name} --listen-client {listen}{tls}")
+    format!("kvnode init --data-dir {name} --name {name} {how} && kvnode run --data-dir {name}{run}{tls}")
+}
+
+/// An address on the host of `peer` for what the other members serve at `others`. It has their port, or on a shared host the next free one.
+fn free_address(peer: &Address, others: &[Address], default: u16, taken: &mut Vec<Address>) -> Address {
+    let same_host = others.iter().filter(|other| other.with_port(0) == peer.with_port(0)).map(|other| other.port).max();
+    let common = others.first().map(|first| first.port).filter(|port| others.iter().all(|other| other.port == *port));
+    let first = same_host.or(common).filter(|port| *port != 0).unwrap_or(default);
+    let free = (first..=u16::MAX).map(|port| peer.with_port(port)).find(|address| address != peer && !taken.contains(address));
+    taken.extend(free.clone());
+    free.unwrap_or_else(|| peer.with_port(default))
+}
+
+/// The path of a member's file, for another member: the old name is replaced where it is a whole word.
+fn renamed(path: &str, old: &str, new: &str) -> String {
+    let mut renamed = path.to_owned();
+    for (at, _) in path.rmatch_indices(old) {
+        if !path[..at].ends_with(char::is_alphanumeric) && !path[at + old.len()..].starts_with(char::is_alphanumeric) {
+            renamed.replace_range(at..at + old.len(), new);
+        }
+    }
+    renamed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_member_gets_its_own_files_and_ports() {
+        assert_eq!(renamed("/run1/n1/n10/node-n1.pem", "n1", "east"), "/run1/east/n10/node-east.pem");
+        let all = |text: &str| text.split(' ').map(|address| address.parse().unwrap()).collect::<Vec<Address>>();
+        for (others, expected) in [("a:80 b:80", "h:80"), ("a:80 b:81", "h:7"), ("h:80 h:81", "h:83")] {
+            assert_eq!(free_address(&all("h:82")[0], &all(others), 7, &mut all(others)).to_string(), expected);
+        }
+    }
 }

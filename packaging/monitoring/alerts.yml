@@ -4,10 +4,20 @@
 #     - job_name: kvnode
 #       static_configs: [{targets: ["10.0.0.1:7317", "10.0.0.2:7317", "10.0.0.3:7317"]}]
 #       scheme: https
-#       tls_config: {ca_file: ca.crt, cert_file: client-admin.crt, key_file: client-admin.key}
+#       tls_config: {ca_file: ca.crt, cert_file: client-prometheus.crt, key_file: client-prometheus.key}
+#
+# That certificate needs no user and no role: kvnode certs client prometheus
 groups:
   - name: kvnode
     rules:
+      - alert: KvnodeClusterDown
+        expr: max by (job) (up{job="kvnode"}) == 0 or absent(up{job="kvnode"})
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers"
+          description: The cluster is down, or Prometheus cannot find or reach it. `kvcli status` shows which.
+
       - alert: KvnodeNoLeader
         expr: max by (job) (kvnode_has_leader) == 0
         for: 30s
@@ -23,6 +33,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes: {{ $labels.outcome }}"
           description: Delete keys, free the disk, or raise --max-data-bytes on all members.
+
+      - alert: KvnodeDisksNearlyFull
+        expr: count by (job) (kvnode_finding{summary="its disk is nearly full"} or kvnode_disk_full == 1) >= count by (job) (kvnode_disk_full) / 2
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disks of {{ $value }} nodes of {{ $labels.job }} are full, or nearly"
+          description: Writes end when no majority has room. Free or enlarge the disks.
 
       - alert: KvnodeUnhealthy
         expr: kvnode_finding{severity!="warning"} == 1
@@ -70,6 +88,38 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full
           description: Writes end when the disks of a majority are full. The node resumes automatically when there is room.
+
+      - alert: KvnodeDiskNearlyFull
+        expr: kvnode_finding{summary="its disk is nearly full"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+          description: The next snapshots may not fit. Free or enlarge the disk.
+
+      - alert: KvnodeDiskFillsUp
+        expr: predict_linear(kvnode_disk_free_bytes[1h], 6 * 3600) < 0 and deriv(kvnode_disk_free_bytes[15m]) < 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "At this rate the disk of {{ $labels.instance }} is full within six hours"
+          description: Find what grows there, or enlarge the disk.
+
+      # A repair during a start is counted before the first scrape.
+      - alert: KvnodeRepaired
+        expr: increase(kvnode_repairs_total[1h]) > 0 or (kvnode_repairs_total > 0 and kvnode_uptime_seconds < 3600)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged files in the last hour"
+          description: Its log names them. Check the disk, and replace it if that happens again.
+
+      - alert: KvnodeSettingsDiffer
+        expr: count by (job, summary, next) (count by (job, summary, next, value) (kvnode_shared_setting)) > 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.summary }}"
+          description: "{{ $labels.next }}"
 
       - alert: KvnodeMemoryNearlyFull
         expr: kvnode_data_bytes / kvnode_max_data_bytes > 0.9

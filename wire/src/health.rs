@@ -50,6 +50,57 @@ pub struct Rule {
     pub next: &'static [&'static str],
 }
 
+impl Rule {
+    /// What to do for the node with this name and peer address.
+    pub fn steps(&self, name: &str, peer_addr: &str) -> Vec<String> {
+        self.next.iter().map(|step| step.replace("NAME", name).replace("HOST:PORT", peer_addr)).collect()
+    }
+}
+
+/// Something that should be equal on all members. `kvcli doctor` compares it; the status page and an alert compare the metric `kvnode_shared_setting`.
+#[derive(Debug)]
+pub struct SharedSetting {
+    /// What is wrong if it differs.
+    pub summary: &'static str,
+    /// What to do then.
+    pub next: &'static str,
+    /// Its value on a node. `None`: the node does not tell.
+    pub value: fn(&NodeStatus) -> Option<String>,
+}
+
+/// All that should be equal on all members.
+pub const SHARED_SETTINGS: [SharedSetting; 5] = [
+    SharedSetting {
+        summary: "members run different versions",
+        next: "install the newest on the others, one after the other, and after each: kvcli wait --all",
+        value: |node| Some(node.version.clone()),
+    },
+    SharedSetting {
+        summary: "members have different election timeouts and heartbeats",
+        next: "use the same --tick, --election-ticks and --heartbeat-ticks on all: kvnode config show",
+        value: |node| node.setup.as_ref().map(|setup| format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000)),
+    },
+    SharedSetting {
+        summary: "only some members serve HTTP and metrics",
+        next: "restart the others with an address for it: kvnode run --listen-http HOST:PORT",
+        value: |node| is_set(node, "listen-http"),
+    },
+    SharedSetting {
+        summary: "only some members keep an audit log",
+        next: "restart the others with a file for it: kvnode run --audit-log FILE",
+        value: |node| is_set(node, "audit-log"),
+    },
+    SharedSetting {
+        summary: "only some members run with --insecure",
+        next: "remove that setting once all nodes and clients have certificates: kvnode config show",
+        value: |node| is_set(node, "insecure"),
+    },
+];
+
+fn is_set(node: &NodeStatus, name: &str) -> Option<String> {
+    node.settings().next().map(|_| if node.setting(name).is_some() { "yes" } else { "no" }.to_owned())
+}
+
 const CHECK_LINKS: &[&str] = &["see whether it and the others reach each other at their peer addresses: kvcli member list"];
 const FREE_DISK: &[&str] = &[
     "free space on the disk with its data, or enlarge it to four times the data and 1 GiB at least; the node resumes automatically: df DIR",

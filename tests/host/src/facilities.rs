@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use crate::succeeds;
 
 /// Each program that a probe needs, and its Debian package.
-const PACKAGES: [(&str, &str); 14] = [
+const PACKAGES: [(&str, &str); 15] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("haproxy", "haproxy"),
@@ -22,6 +22,7 @@ const PACKAGES: [(&str, &str); 14] = [
     ("strace", "strace"),
     ("systemd-analyze", "systemd"),
     ("unshare", "util-linux"),
+    ("yq", "yq"),
 ];
 
 /// The packages that tests need and that are not installed.
@@ -39,6 +40,7 @@ pub fn unmet_need(facility: &str) -> Option<&'static str> {
 fn probe(facility: &str) -> Option<&'static str> {
     let (need, works) = match facility {
         "browser" => ("chromium", succeeds("chromium --version")),
+        "containers" => ("root, namespaces, iproute2, curl, openssl and the yq that wraps jq", succeeds(CONTAINERS)),
         "curl" => ("curl", succeeds("curl --version")),
         "files" => ("a limit of 5,000 open files (ulimit -Hn)", succeeds("ulimit -Sn 5000")),
         "iptables" => ("root and iptables", succeeds("iptables -w -S")),
@@ -50,6 +52,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "proxies" => {
             ("nginx, haproxy, Node 18 and Python's requests", succeeds(&format!("nginx -v; haproxy -v; node -e fetch; {REQUESTS}")))
         }
+        "promtool" => ("promtool", succeeds("promtool --version")),
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
         "systemd" => ("root, systemd, dpkg, iproute2, overlayfs and writable control groups", succeeds(SYSTEMD)),
         "systemd-analyze" => ("systemd", succeeds("systemd-analyze --version")),
@@ -62,6 +65,10 @@ fn probe(facility: &str) -> Option<&'static str> {
 }
 
 const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
+
+/// What stands in for a container engine.
+const CONTAINERS: &str = "curl --version; openssl version; echo 'a: 1' | yq --arg b c .a
+    unshare --net --pid --fork --mount-proc sh -ec 'ip link add type bridge; ip link add type veth'";
 
 /// With seccomp, a strict container or Yama, strace fails only when it attaches to a process that is not its child.
 const PTRACE: &str = "strace -o /dev/null -p $$ &

@@ -219,23 +219,32 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
         return;
     }
     let mut cluster = start(3);
+    // Any two members differ.
+    cluster.nodes[0].run_args.push("--election-ticks=41".to_owned());
+    cluster.nodes[1].run_args.push("--election-ticks=42".to_owned());
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_healthy();
     let ((leader, follower), term) = (cluster.leader_and_follower(), cluster.status().term());
     let profile = tempfile::tempdir().expect("a directory");
     let mut browser = programs::command("chromium");
     browser.args(["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom", "--virtual-time-budget=300000"]);
-    browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{}/", cluster.http_addr(follower)));
+    browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{}/", cluster.http_addr(leader)));
     let page = std::thread::spawn(move || Ran::run(browser, b""));
     wait_for("the page asks for metrics", WAIT_MAX, || {
-        let (_, metrics) = get(&cluster, leader, "/metrics");
+        let (_, metrics) = get(&cluster, follower, "/metrics");
         // One connection is that of this question.
         if metrics.contains("kvnode_connections{kind=\"http\"} 1\n") { Err("no other connection".to_owned()) } else { Ok(()) }
     });
     let name = cluster.nodes[leader].name.clone();
     cluster.kill(leader);
     let page = String::from_utf8(page.join().expect("it runs").expect_code(0).stdout).expect("text");
-    for text in ["Serving, with problems", &format!("{name} does not answer.")] {
+    for text in
+        [">Serving, with problems<", &format!("{name} does not answer."), &format!("member replace {name} "), "different election timeouts"]
+    {
         assert!(page.contains(text), "no {text:?} in {page}");
     }
+    assert!(!page.contains("leader, no answer"), "two leaders in {page}");
     let terms = page.split("leads, term ").skip(1).filter_map(|text| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u64>().ok());
     assert!(terms.max() > Some(term), "no new leader in {page}");
     assert!(!page.contains("Error in this page: ") || page.matches("Error in this page: ").count() == 1, "{page}"); // once in the script

@@ -65,6 +65,20 @@ fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
     prometheus.kill().and_then(|()| prometheus.wait()).expect("it runs");
 }
 
+#[test]
+fn the_right_alerts_fire_in_each_incident() {
+    let rules = include_str!("../../../packaging/monitoring/alerts.yml");
+    for summary in rules.split("summary=\"").skip(1).filter_map(|rest| rest.split('"').next()) {
+        assert!(include_str!("../../../wire/src/health.rs").contains(&format!("summary: \"{summary}\"")), "no finding: {summary}");
+    }
+    if host::lacks("promtool", "the_right_alerts_fire_in_each_incident") {
+        return;
+    }
+    let mut promtool = programs::command("promtool");
+    promtool.args(["test", "rules", concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring/alerts.test.yml")]);
+    Ran::run(promtool, b"").expect_code(0);
+}
+
 /// All queries of a dashboard, as Grafana sends them.
 fn queries(part: &Value) -> Vec<String> {
     let of_parts = |parts: &mut dyn Iterator<Item = &Value>| parts.flat_map(queries).collect();

@@ -12,6 +12,8 @@ const PAGE: &[u8] = include_bytes!("page.html");
 #[derive(Serialize)]
 struct Member<'a> {
     name: &'a str,
+    /// Its address for nodes.
+    peer: &'a str,
     /// Where it serves HTTP. Empty: nowhere, or it is not known.
     http: &'a str,
     /// It is this node.
@@ -32,6 +34,7 @@ impl Server {
         let (state, own) = (self.node.state(), self.node.hello(None).node);
         let member = |(id, name)| Member {
             name,
+            peer: state.members.peer_addr(id),
             http: self.network.http_addrs.get(&id).map_or("", String::as_str),
             this: id == own,
             leads: self.node.leader() == Some(id),

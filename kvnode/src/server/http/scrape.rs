@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use wire::Purpose;
-use wire::health::Rule;
+use wire::health::{Rule, SHARED_SETTINGS};
 
 use super::response::Response;
 use crate::memory;
@@ -26,6 +26,18 @@ impl Server {
             "1 for each thing that is wrong with this node",
             findings.iter().map(|finding| (labels(finding.rule), 1)),
         );
+        let status = self.node.status();
+        let advice = |summary: &str, next: &str| vec![("summary", summary.to_owned()), ("next", next.to_owned())];
+        let steps = findings.iter().flat_map(|finding| {
+            finding.rule.steps(&status.name, &status.peer_addr).into_iter().map(|step| (advice(finding.rule.summary, &step), 1))
+        });
+        metrics.gauges("advice", "1 for each step that helps against a finding", steps);
+        let shared = SHARED_SETTINGS
+            .iter()
+            .filter_map(|setting| Some(([advice(setting.summary, setting.next), vec![("value", (setting.value)(&status)?)]].concat(), 1)));
+        metrics.gauges("shared_setting", "1 for each value that should be equal on all members, with the finding if it is not", shared);
+        let is_held_back = status.level.pinned.is_some_and(|pinned| pinned < status.level_max);
+        metrics.gauge("level_held_back", "1 if the cluster is pinned below the level that this node supports", is_held_back.into());
 
         let mut connections = [("client", 0), ("http", 0), ("peer", 0)];
         for (_, connection) in self.network.iter() {

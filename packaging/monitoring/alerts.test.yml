@@ -1,0 +1,155 @@
+# promtool test rules alerts.test.yml. Each check lists all alerts that fire.
+rule_files: [alerts.yml]
+tests:
+  - name: a total outage
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x4 0x15 1x5}
+      - {series: 'up{job="kvnode", instance="n2"}', values: 1x4 0x15 1x5}
+      - {series: 'up{job="kvnode", instance="n3"}', values: 1x4 0x15 1x5}
+      - {series: 'kvnode_has_leader{job="kvnode", instance="n1"}', values: 1x4 stale}
+      - {series: 'kvnode_has_leader{job="kvnode", instance="n2"}', values: 1x4 stale}
+      - {series: 'kvnode_has_leader{job="kvnode", instance="n3"}', values: 1x4 stale}
+    promql_expr_test:
+      - expr: &firing count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="KvnodeClusterDown", severity="critical"}', value: 1}
+          - {labels: '{alertname="KvnodeDown", severity="warning"}', value: 3}
+      - expr: *firing
+        eval_time: 22m
+        exp_samples: []
+
+  - name: all targets have gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x4 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvnodeClusterDown", severity="critical"}', value: 1}
+
+  - name: one node is lost, and then the majority
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x20}
+      - {series: 'up{job="kvnode", instance="n2"}', values: 1x9 0x10}
+      - {series: 'up{job="kvnode", instance="n3"}', values: 0x20}
+      - {series: 'kvnode_has_leader{job="kvnode", instance="n1"}', values: 1x9 0x10}
+      - {series: 'kvnode_has_leader{job="kvnode", instance="n2"}', values: 1x9 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="KvnodeDown", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="KvnodeDown", severity="warning"}', value: 2}
+          - {labels: '{alertname="KvnodeNoLeader", severity="critical"}', value: 1}
+
+  - name: refused writes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x200}
+      - {series: 'kvnode_requests_total{job="kvnode", instance="n1", kind="write", outcome="disk_full"}', values: 0x4 9+9x5 54x20}
+      - {series: 'kvnode_requests_total{job="kvnode", instance="n1", kind="write", outcome="done"}', values: 0+9x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="KvnodeWritesRefused", severity="critical"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+
+  - name: one disk fills up, and another gets one large file
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x200}
+      - {series: 'kvnode_disk_free_bytes{job="kvnode", instance="n1"}', values: 9000000000-40000000x120}
+      - {series: 'kvnode_disk_free_bytes{job="kvnode", instance="n2"}', values: 9000000000x10 4000000000x110}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="KvnodeDiskFillsUp", severity="warning"}', value: 1}
+
+  - name: one disk is full, and then a second one nearly
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x200}
+      - {series: 'kvnode_disk_full{job="kvnode", instance="n1"}', values: 0x9 1x30}
+      - {series: 'kvnode_disk_full{job="kvnode", instance="n2"}', values: 0x40}
+      - {series: 'kvnode_disk_full{job="kvnode", instance="n3"}', values: 0x40}
+      - {series: 'kvnode_finding{job="kvnode", instance="n1", severity="warning", summary="its disk is nearly full"}', values: 1x9 stale}
+      - {series: 'kvnode_finding{job="kvnode", instance="n2", severity="warning", summary="its disk is nearly full"}', values: _x20 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="KvnodeDiskNearlyFull", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="KvnodeDiskFull", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="KvnodeDiskFull", severity="warning"}', value: 1}
+          - {labels: '{alertname="KvnodeDiskNearlyFull", severity="warning"}', value: 1}
+          - {labels: '{alertname="KvnodeDisksNearlyFull", severity="critical"}', value: 1}
+
+  - name: a repair by the scrub, and one at a start
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x200}
+      - {series: 'kvnode_repairs_total{job="kvnode", instance="n1"}', values: 0x9 1x100}
+      - {series: 'kvnode_repairs_total{job="kvnode", instance="n2"}', values: _x20 1x100}
+      - {series: 'kvnode_uptime_seconds{job="kvnode", instance="n1"}', values: 9000+60x110}
+      - {series: 'kvnode_uptime_seconds{job="kvnode", instance="n2"}', values: _x20 5+60x100}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="KvnodeRepaired", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="KvnodeRepaired", severity="warning"}', value: 2}
+      - expr: *firing
+        eval_time: 90m
+        exp_samples: []
+
+  - name: an upgrade that is left unfinished
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x200}
+      - {series: 'kvnode_shared_setting{job="kvnode", instance="n1", summary="versions", value="2"}', values: 1x90}
+      - {series: 'kvnode_shared_setting{job="kvnode", instance="n2", summary="versions", value="2"}', values: _x80 1x10}
+      - {series: 'kvnode_shared_setting{job="kvnode", instance="n1", summary="versions", value="1"}', values: _x90}
+      - {series: 'kvnode_shared_setting{job="kvnode", instance="n2", summary="versions", value="1"}', values: 1x79 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="KvnodeSettingsDiffer", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 85m
+        exp_samples: []
