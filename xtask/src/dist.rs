@@ -61,10 +61,13 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
     for program in PROGRAMS {
         copy(&programs.join(program), &format!("bin/{program}"), 0o755)?;
     }
+    copy(&root().join("packaging/systemd/backup"), "lib/kvraft/backup", 0o755)?;
     shell::run(Command::new(programs.join("pages")).arg(usr.join("share")))?;
     for (from, to) in [
         ("packaging/systemd/kvnode@.service", "lib/systemd/system/kvnode@.service"),
         ("packaging/systemd/kvnode.target", "lib/systemd/system/kvnode.target"),
+        ("packaging/systemd/kvraft-backup.service", "lib/systemd/system/kvraft-backup.service"),
+        ("packaging/systemd/kvraft-backup.timer", "lib/systemd/system/kvraft-backup.timer"),
         ("packaging/systemd/kvnode.sysusers.conf", "lib/sysusers.d/kvnode.conf"),
         ("packaging/systemd/chaos.conf", "share/kvraft/chaos.conf"),
         ("packaging/kvnode.toml", "share/kvraft/kvnode.toml"),

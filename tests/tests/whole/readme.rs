@@ -165,7 +165,7 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let mut make = programs::command(programs::kvnode());
     make.args(["certs", "init", "--cluster", &member, "--certs-dir"]).arg(&certs);
     Ran::run(make, b"").expect_code(0);
-    let environment = environment.replace("/node.pem", certs.join("node-n1.pem").to_str().expect("text"));
+    let environment = format!("{environment} KVNODE_TLS={0} KVCLI_TLS={0}", certs.join("node-n1.pem").display());
     let command = |words: &[String]| {
         let program = words[0].strip_prefix("/usr/bin/").expect("where the image has its programs");
         let mut command = programs::command(programs::kvnode().with_file_name(program));

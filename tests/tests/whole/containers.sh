@@ -1,0 +1,106 @@
+# containers.sh SCENARIO TIMEOUT PROGRAMS: stands in for a container engine. Each container has its own network, and a root that only its user's
+# volume makes writable. Arguments and variables come from the files in packaging/. This is process 1 of its namespaces, so nothing outlives it.
+set -euo pipefail
+packaging=$(dirname "$0")/../../../packaging timeout=$2 programs=$3
+trap '[ $? = 0 ] || { echo "failed: $BASH_COMMAND"; tail -n 15 ./*.log; } >&2' EXIT
+umask 022
+mount -t tmpfs run /run
+ip link set lo up
+ip link add name switch up type bridge
+ip address add 10.0.0.254/24 dev switch
+declare -A address=() pid=()
+image() { sed -n "s/^$1 //p" "$packaging/Dockerfile"; }
+soon() { local end=$((SECONDS + 100)); until "$@"; do ((SECONDS < end)) || { echo "never true: $*" >&2; return 1; }; sleep 0.2; done; }
+curl() { command curl --silent --fail --noproxy '*' --max-time 30 "$@"; }
+
+# create NAME HOST, with its variables on standard input
+create() {
+    address[$1]=10.0.0.$((${#address[@]} + 1))
+    ip netns add "$1"
+    ip link add name "$1" up master switch type veth peer name eth0 netns "$1"
+    printf '%s\n' "address add ${address[$1]}/24 dev eth0" "link set eth0 up" "link set lo up" | ip -netns "$1" -batch -
+    echo "${address[$1]} $2" >>hosts
+    for dir in /usr /lib /lib64 /proc /dev; do
+        [ ! -d $dir ] || { mkdir -p "$1$dir"; mount --rbind $dir "$1$dir"; }
+    done
+    mkdir "$1"/{etc,data,programs}
+    mount --bind "$programs" "$1/programs"
+    ln hosts "$1/etc/hosts"
+    chown "$(image USER)" "$1/data"
+    { image ENV | tr ' ' '\n'; cat; } >"$1.env"
+}
+enter() { exec ip netns exec "$1" chroot --userspec="$(image USER)" "$1" /usr/bin/env -i PATH=/programs KVCLI_TIMEOUT="$timeout" $(cat "$1.env") "${@:2}"; }
+inside() { (enter "$@"); }
+start() { enter "$1" kvnode "${@:2}" >"$1.log" 2>&1 & pid[$1]=$!; }
+lose() { kill -9 "${pid[$1]}"; wait "${pid[$1]}" || true; rm -r "$1"/data/*; }
+is_healthy() { inside "$1" kvcli status | grep "^healthy: $2/$2 voters"; }
+# obey NAME OTHER: runs in OTHER the command that NAME waits for
+obey() { inside "$2" $(soon grep -om1 'kvcli member .*' "$1.log"); }
+
+try() {
+    create try try </dev/null
+    start try $(image '# One to try: docker run .* kvraft')
+    "$programs/kvcli" --endpoints "${address[try]}" --timeout "$timeout" put k v
+    inside try kvcli $(image 'HEALTHCHECK .* CMD' | jq -r '.[1:][]')
+}
+
+compose() {
+    for name in n1 n2 n3; do
+        create $name $name < <(yq -r ".services.$name.environment | to_entries[] | .key + \"=\" + .value" "$packaging/compose.yaml")
+        start $name $(image CMD | jq -r '.[]')
+    done
+    soon is_healthy n1 3
+    # As on the host, where the names of the services do not resolve.
+    "$programs/kvcli" --endpoints "${address[n1]},${address[n2]},${address[n3]}" --timeout "$timeout" put k v
+    lose n3
+    start n3 $(image CMD | jq -r '.[]')
+    obey n3 n1
+    soon is_healthy n1 3
+    [ "$(soon curl --header 'Host: n3:7317' "http://${address[n3]}:7317/kv/k")" = v ]
+}
+
+pod() { jq -r "select(.kind == \"StatefulSet\").spec.template.spec | $1" manifests.json; }
+probe() { curl --insecure "$(pod ".containers[0].$2Probe.httpGet | \"\(.scheme)://${address[$1]}:\(.port)\(.path)\"")"; }
+
+# issue SECRET: makes the files of a Certificate
+issue() {
+    spec() { jq -r "select(.spec.secretName == \"$1\").spec | $2" manifests.json; }
+    mkdir "$1"
+    cp ca.crt "$1"
+    openssl req "${new_key[@]}" -keyout "$1/tls.key" -subj "$(spec "$1" '["/OU=" + .subject.organizationalUnits[]?, "/CN=" + .commonName] | add')" |
+        openssl x509 -req -days 365 -CA ca.crt -CAkey ca.key -CAcreateserial -out "$1/tls.crt" -extfile <(
+            spec "$1" '"extendedKeyUsage=" + ([.usages[] | select(endswith(" auth")) | sub(" a"; "A")] | join(","))'
+            spec "$1" '.dnsNames // empty | "subjectAltName=DNS:" + join(",DNS:")')
+}
+
+kubernetes() {
+    yq . "$packaging"/kubernetes/{kvraft,certificates}.yaml >manifests.json
+    new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
+    openssl req -x509 "${new_key[@]}" -days 3650 -subj /CN=CA -keyout ca.key -out ca.crt
+    for secret in $(pod '.volumes[].secret.secretName'); do issue "$secret"; done
+    variables=$(pod '.containers[0].env[] | .name + "=" + (.value // "$(KVNODE_NAME)")')
+    mounts=$(pod '.volumes[] as $v | .containers[0].volumeMounts[] | select(.name == $v.name) | "\($v.secret.secretName) \(.mountPath) \($v.secret.defaultMode)"')
+    args=$(pod '.containers[0].args[]') group=$(pod .securityContext.fsGroup)
+    for name in kvraft-{0,1,2,3}; do
+        create $name $name.peers.kvraft.svc <<<"${variables//'$(KVNODE_NAME)'/$name}"
+        while read -r secret path mode; do install -D -g "$group" -m "$(printf %o "$mode")" -t "$name$path" "$secret"/*; done <<<"$mounts"
+    done
+
+    start kvraft-0 $args
+    soon probe kvraft-0 liveness
+    if probe kvraft-0 readiness; then false; fi
+    for name in kvraft-{1,2}; do start $name $args; done
+    soon probe kvraft-2 readiness
+    inside kvraft-0 kvcli put k v
+    inside kvraft-1 kvcli backup - >backup
+
+    for name in kvraft-{0,1,2}; do lose $name; done
+    inside kvraft-0 kvnode $(yq -r '.spec.containers[0].args[]?' "$packaging/kubernetes/restore.yaml") <backup
+    for name in kvraft-{0,1,2,3}; do start $name $args; done
+    for name in kvraft-{1,2,3}; do obey $name kvraft-0; done
+    soon is_healthy kvraft-0 4
+    soon probe kvraft-3 readiness
+    [ "$(inside kvraft-3 kvcli get k)" = v ]
+}
+
+"$1"
