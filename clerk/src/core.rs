@@ -412,9 +412,9 @@ impl Core {
         let is_bound = call.ask.is_bound();
         let is_status = matches!(call.ask, Ask::Status { .. });
         if let Some(attempt) = call.attempt_at(id) {
-            // It has this request already. If it is alive, another copy does not help; if it has been silent since, the connection may be dead.
-            let may_come = self.now_us < attempt.sent_us + self.servers.reply_timeout_us(id, &self.timeouts);
-            if may_come || self.servers.has_spoken_since(id, attempt.sent_us) {
+            // It has this request already. If it is alive, another copy does not help; if it has fallen silent, the connection may be dead.
+            let timeout_us = self.servers.reply_timeout_us(id, &self.timeouts);
+            if self.now_us < attempt.sent_us + timeout_us || self.servers.has_spoken_since(id, self.now_us - timeout_us) {
                 self.with_call(number, |call| call.tried.insert(id));
                 self.choosing.insert(number);
                 return;

@@ -11,6 +11,10 @@ use crate::failure::{Failure, plainly};
 use crate::output;
 use crate::settings::Settings;
 
+/// A watch that has worked repeats a denied call so often, with this pause: the new token may not be in its file yet.
+const DENIALS_MAX: u32 = 10;
+const DENIED_PAUSE: Duration = Duration::from_millis(300);
+
 pub(super) struct Updates<'a> {
     clerk: &'a mut Driver,
     follow: Follow,
@@ -19,6 +23,7 @@ pub(super) struct Updates<'a> {
     settings: &'a Settings,
     signals: &'a Signals,
     is_lost: bool,
+    denials_left: u32,
 }
 
 impl<'a> Updates<'a> {
@@ -29,7 +34,7 @@ impl<'a> Updates<'a> {
         settings: &'a Settings,
         signals: &'a Signals,
     ) -> Updates<'a> {
-        Updates { clerk, follow: Follow::new(options), prefix_len, settings, signals, is_lost: false }
+        Updates { clerk, follow: Follow::new(options), prefix_len, settings, signals, is_lost: false, denials_left: 0 }
     }
 
     /// Waits for the next update, even if no node answers.
@@ -42,6 +47,9 @@ impl<'a> Updates<'a> {
                     break answer;
                 }
             };
+            if answer.is_ok() {
+                self.denials_left = DENIALS_MAX;
+            }
             match self.follow.take(answer) {
                 Ok(Some(mut update)) => {
                     self.is_lost = false;
@@ -61,6 +69,10 @@ impl<'a> Updates<'a> {
                             &format!("no node answers, the watch resumes when one does: {}", reasons.join("; ")),
                         );
                     }
+                }
+                Err(ClerkError::Denied { .. }) if self.denials_left > 0 => {
+                    self.denials_left -= 1;
+                    std::thread::sleep(DENIED_PAUSE);
                 }
                 Err(error) => return Err(plainly(error)),
             }
