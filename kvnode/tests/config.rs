@@ -79,7 +79,7 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
 
         let output = kvnode(corrected, &["config", "check", "--config", FILE], &[]);
         assert!(
-            output.status.success() || output.stderr.starts_with(b"kvnode: n1.pem: No such file"),
+            output.status.success() || corrected.contains("tls") && String::from_utf8_lossy(&output.stderr).contains("No such file"),
             "{corrected}\n{}",
             String::from_utf8_lossy(&output.stderr)
         );

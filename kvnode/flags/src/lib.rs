@@ -182,7 +182,7 @@ pub struct AddressArgs {
     /// The address that is announced to peers [default: --listen-peer]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_PEER")]
     pub advertise_peer: Option<Address>,
-    /// The address to which HTTP clients are redirected while this node leads [default: --listen-http]
+    /// The address at which browsers and the status page reach this node [default: --listen-http]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_HTTP")]
     pub advertise_http: Option<Address>,
     /// Where another member can be reached now, for a start after all members have moved to new addresses. May be repeated

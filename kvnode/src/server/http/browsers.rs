@@ -12,7 +12,9 @@ impl Server {
     /// The response, if a foreign page may have caused this request.
     pub(super) fn refuse_web_page(&self, head: &Head<'_>, is_encrypted: bool) -> Option<Response<'static>> {
         let is_member = |origin: &str| {
-            origin.split_once("://").is_some_and(|(_, page)| self.network.http_addrs.values().any(|address| address == page))
+            let page = origin.split_once("://").map_or("", |(_, page)| page);
+            let loopback = page.strip_prefix("localhost:").map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST));
+            self.network.http_addrs.values().any(|address| address == page || Some(address) == loopback.as_ref())
         };
         let is_foreign = match (head.path, head.origin, head.site) {
             ("/", ..) => false, // a link may lead to the status page, which is the same everywhere
