@@ -50,10 +50,9 @@ fn by_clock(now: Duration, last: Index, made: Duration) -> Option<(Index, Durati
 fn wrong_clock(last: Index) -> Failure {
     Exit::Config.with_message(format!(
         "the first position of the new cluster follows from the clock, but {} does not fit the age of the data, or its position {}. Nothing was \
-         changed. Set the clock, or name a position that no earlier cluster has reached, such as --position {}",
+         changed. Set the clock, or give --position N, above every position of this cluster and of each earlier restore or recovery",
         humantime::format_rfc3339_seconds(SystemTime::now().max(UNIX_EPOCH)),
         last.0,
-        last.0.saturating_add(GAP_MIN * GAP_MIN),
     ))
 }
 

@@ -1,7 +1,8 @@
 //! `kvnode run --cluster` with an empty directory. The node asks the listed members for an invitation, and writes nothing until one invites it, or
 //! all are as new as itself. So one command serves on the first day, after a lost disk, and after a restore.
 //!
-//! Safety does not depend on this decision: members refuse a disk that is not in their log (`replica/announcements.rs`).
+//! The safety of an existing cluster does not depend on this decision: members refuse a disk that is not in their log (`replica/announcements.rs`).
+//! But all listed members may be empty while later ones have the data. Those keep dialling, so whoever greets this node is asked, too.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::ops::ControlFlow;
@@ -30,6 +31,9 @@ use crate::state::members::first_entry;
 
 /// The pause between two questions to a member grows from the first to the second.
 const ASK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
+
+/// Before it founds a cluster, a node listens for unlisted members this much longer than an election timeout, the longest pause between their dials.
+const LISTEN_TIME: Duration = Duration::from_secs(2);
 
 /// Time between two looks at the sockets.
 const TURN_MS: u16 = 20;
@@ -93,7 +97,7 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
 pub(crate) fn join_anew(args: &RunArgs, identity: &Identity, (address, member): &(String, String)) -> Result<ControlFlow<()>, Failure> {
     let signals = Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
     let members = [(member.clone(), address.parse().map_err(|error| Exit::Internal.with_message(error))?)];
-    let is_gone = |answers: &[Answer]| !matches!(answers, [Answer::Uninvited(_)]);
+    let is_gone = |answers: &[Answer]| !matches!(answers, [Answer::Uninvited(_), ..]);
     let invitation = match decide(args, &identity.name, None, &members, &signals, is_gone)? {
         Decision::Join(invitation) => invitation,
         Decision::Found => return Ok(ControlFlow::Continue(())),
@@ -139,12 +143,14 @@ fn decide(
     notify::ready(&probes.message);
 
     let (sender, received) = channel();
-    for (place, member) in members.iter().cloned().enumerate() {
+    let ask = |(place, member)| {
         let tls = certificates.as_ref().map(|certificates| certificates.client().clone());
         let (question, sender) = (Question { member, name: name.to_owned(), tls, or_plain: tuning.insecure }, sender.clone());
         let thread = std::thread::Builder::new().name("join".to_owned());
-        thread.spawn(move || question.repeat(place, &sender)).or_exit(Exit::Io, || "cannot start a thread")?;
-    }
+        thread.spawn(move || question.repeat(place, &sender)).or_exit(Exit::Io, || "cannot start a thread").map(drop)
+    };
+    members.iter().cloned().enumerate().try_for_each(ask)?;
+    let (mut members, began) = (members.to_vec(), Instant::now());
     let peer_addr = addresses.advertise_peer.as_ref().or(own).map_or("HOST:PORT".to_owned(), Address::to_string);
     let (mut answers, mut callers, mut watchdog) = (vec![None; members.len()], Vec::new(), Watchdog::new(Instant::now()));
     while !signals.ask_to_stop() {
@@ -156,17 +162,23 @@ fn decide(
             answers[place] = Some(answer);
         }
         if let Some(answers) = answers.iter().cloned().collect::<Option<Vec<Answer>>>() {
-            if may_found(&answers) {
+            if may_found(&answers) && began.elapsed() >= LISTEN_TIME + tuning.tick * tuning.election_ticks {
                 return Ok(Decision::Found);
             }
-            let message = why_waiting(name, members, &answers).replace("HOST:PORT", &peer_addr);
-            if message != probes.message {
+            let message = why_waiting(name, &members, &answers).replace("HOST:PORT", &peer_addr);
+            if message != probes.message && !may_found(&answers) {
                 tracing::warn!("{message}");
                 notify::status(&message);
                 probes.message = message;
             }
         }
-        peers.iter().for_each(|peers| answer_peers(peers, certificates.as_ref(), &mut callers));
+        for member in peers.iter().flat_map(|peers| answer_peers(peers, certificates.as_ref(), &mut callers)) {
+            if members.len() < CALLERS_MAX && members.iter().all(|(known, _)| *known != member.0) {
+                ask((members.len(), member.clone()))?;
+                members.push(member);
+                answers.push(None);
+            }
+        }
         probes.answer();
         watchdog.ping(Instant::now());
         log.flush();
@@ -234,8 +246,13 @@ impl Question {
     }
 }
 
-/// Tells other new nodes that this one is new, too. Never blocks.
-fn answer_peers(listener: &TcpListener, certificates: Option<&Certificates>, callers: &mut Vec<(Socket<TcpStream>, FrameBuffer)>) {
+/// Tells other new nodes that this one is new, too. Returns the names and addresses of members that have greeted. Never blocks.
+fn answer_peers(
+    listener: &TcpListener,
+    certificates: Option<&Certificates>,
+    callers: &mut Vec<(Socket<TcpStream>, FrameBuffer)>,
+) -> Vec<(String, Address)> {
+    let mut greeted = Vec::new();
     for (stream, _) in std::iter::from_fn(|| listener.accept().ok()).take(CALLERS_MAX) {
         let socket = match certificates {
             Some(certificates) => certificates.accept(stream, tls::Node::accept),
@@ -250,11 +267,19 @@ fn answer_peers(listener: &TcpListener, certificates: Option<&Certificates>, cal
             other => return other.is_err_and(|error| error.kind() == ErrorKind::WouldBlock),
         }
         let Some(frame) = buffer.next().transpose() else { return true };
-        if let Ok(Ok(Hello::Join { .. })) = frame.map(wire::decode_hello) {
-            let mut answer = Vec::new();
-            wire::encode_refused(&Refused { reason: RefusedReason::Fresh, message: "this node has no data yet".to_owned() }, &mut answer);
-            let _ = socket.write_all(&answer); // if it is lost, the other node asks again
+        match frame.map(wire::decode_hello) {
+            Ok(Ok(Hello::Join { .. })) => {
+                let mut answer = Vec::new();
+                wire::encode_refused(
+                    &Refused { reason: RefusedReason::Fresh, message: "this node has no data yet".to_owned() },
+                    &mut answer,
+                );
+                let _ = socket.write_all(&answer); // if it is lost, the other node asks again
+            }
+            Ok(Ok(Hello::Peer { peer, .. })) => greeted.extend(peer.peer_addr.parse().map(|address| (peer.name, address))),
+            _ => {}
         }
         false
     });
+    greeted
 }

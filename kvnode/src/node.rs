@@ -344,7 +344,7 @@ impl Node {
         }
         if members.announced(node).is_some() {
             let message = format!(
-                "{name} has a data directory already. If that is lost, replace the member: kvcli member replace {name} {name}={}",
+                "{name} has joined before, with a data directory. If that is lost, replace the member: kvcli member replace {name} {name}={}",
                 members.peer_addr(node)
             );
             return refuse(RefusedReason::WrongDisk, message);

@@ -57,6 +57,10 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         warn(format_args!(
             "this backup of an older version has NO USERS and NO LEASES. Keys that had a lease will never expire.\n{access}"
         ));
+    } else if users == 0 && admin.is_none() {
+        warn(format_args!(
+            "this backup has no users, so every client may read and write everything. To prevent that, delete the directory, and restore with --admin-token-file FILE."
+        ));
     }
     Ok(())
 }

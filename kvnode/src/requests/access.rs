@@ -182,7 +182,7 @@ impl Node {
             return Err(Refused { reason: RefusedReason::Loading, message });
         }
         let name = self.name_in(&credentials);
-        if name.is_none() && credentials.token.is_some() && self.is_restricted() {
+        if name.is_none() && credentials.token.is_some() && self.takes_tokens() {
             if !self.state.users.are_enforced() || self.is_behind() {
                 let message = "this node does not know this token, and may not have heard of it yet".to_owned();
                 return Err(Refused { reason: RefusedReason::Loading, message });
@@ -237,7 +237,8 @@ impl Node {
 
     /// Whether tokens can exist, so that clients without a certificate may connect.
     pub fn takes_tokens(&self) -> bool {
-        self.is_restricted() || self.replica.is_refilling()
+        let is_joining = !self.state.members.contains(self.replica.id());
+        self.is_restricted() || self.replica.is_refilling() || is_joining
     }
 
     /// Whether access is restricted.

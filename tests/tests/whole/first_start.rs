@@ -59,6 +59,20 @@ fn empty_directories_found_a_cluster_only_if_all_are_empty() {
 }
 
 #[test]
+fn a_wiped_founder_waits_for_members_that_it_does_not_list() {
+    let mut cluster = Cluster::start(1);
+    let first_day = vec!["--name=n1".to_owned(), format!("--cluster={}", cluster.members)];
+    join(&mut cluster, &["add"], "n2");
+    wait_for_voters(&cluster, &["n1", "n2"]);
+    cluster.kill(0);
+    wipe(&cluster, 0);
+    cluster.nodes[0].run_args = first_day;
+    cluster.start_node(0);
+    wait_until_said(&cluster, 0, "waits until the cluster of n2 expects it");
+    assert!(!cluster.nodes[0].data_dir.join("identity").exists());
+}
+
+#[test]
 fn machines_that_run_init_at_every_start_join_a_recovered_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.kill_all();
