@@ -25,7 +25,7 @@ impl Converted {
 
     /// CSV with a header, in which these columns have the keys and the values.
     pub(super) fn csv(input: impl Read + 'static, key: &str, value: &str) -> io::Result<Converted> {
-        let mut reader = csv::Reader::from_reader(NoticesEnd { input, has_ended: false });
+        let mut reader = csv::Reader::from_reader(Checked { input, has_ended: false, offset: 0, field: Field::Start, stray_quote: None });
         let names = reader.byte_headers().map_err(csv_error)?.clone();
         let place = |name: &str| {
             let shown = || names.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(", ");
@@ -39,6 +39,9 @@ impl Converted {
             Ok(false) => None,
             // The parser lets the end of the input end a record, even within quotes.
             Ok(true) if reader.get_ref().has_ended => Some(Err(invalid(format!("record {number}: {UNTERMINATED}")))),
+            Ok(true) if reader.get_ref().stray_quote.is_some_and(|offset| offset < reader.position().byte()) => Some(Err(invalid(
+                format!("record {number}: text follows a closing quote. Close each quoted field, and double the quotes in it"),
+            ))),
             Ok(true) => Some(Ok(Pair { key: record[key].to_vec(), value: record[value].to_vec(), remaining_ms: None })),
             Err(error) => Some(Err(csv_error(error))),
         })))
@@ -79,14 +82,42 @@ impl Converted {
     }
 }
 
-struct NoticesEnd<R> {
+/// Notices the two faults that the CSV parser forgives, and by which records are lost.
+struct Checked<R> {
     input: R,
     has_ended: bool,
+    offset: u64,
+    field: Field,
+    /// The offset of the first text after a closing quote.
+    stray_quote: Option<u64>,
 }
 
-impl<R: Read> Read for NoticesEnd<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        self.input.read(out).inspect(|count| self.has_ended = *count == 0)
+#[derive(Clone, Copy)]
+enum Field {
+    Start,
+    Plain,
+    Quoted,
+    Closed,
+}
+
+impl<R: Read> Read for Checked<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        self.has_ended = count == 0;
+        for byte in &buffer[..count] {
+            self.field = match (self.field, byte) {
+                (Field::Quoted, b'"') => Field::Closed,
+                (Field::Quoted, _) | (Field::Start | Field::Closed, b'"') => Field::Quoted,
+                (_, b',' | b'\r' | b'\n') => Field::Start,
+                (Field::Start | Field::Plain, _) => Field::Plain,
+                (Field::Closed, _) => {
+                    self.stray_quote.get_or_insert(self.offset);
+                    Field::Plain
+                }
+            };
+            self.offset += 1;
+        }
+        Ok(count)
     }
 }
 

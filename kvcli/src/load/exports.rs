@@ -55,10 +55,12 @@ pub(super) fn etcd(input: impl Read, args: &LoadArgs, warnings: &mut Vec<String>
              part: jq 'del(.more, .count)'"
         )));
     }
-    if found > 0 && kvs.iter().all(|entry| entry.value.is_none()) {
-        warnings.push("all values are empty: if the export was made with --keys-only, load one without that".into());
+    let lacks_values = found > 0 && kvs.iter().all(|entry| entry.value.is_none());
+    let pairs = pairs(kvs, |key| json::from_base64(&key), args, warnings)?;
+    if lacks_values {
+        return Err(invalid(r#"the export has no values. Export without --keys-only, or load empty ones: jq '.kvs[].value = ""'"#.into()));
     }
-    pairs(kvs, |key| json::from_base64(&key), args, warnings)
+    Ok(pairs)
 }
 
 /// The pairs of `consul kv export`.

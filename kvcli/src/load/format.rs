@@ -57,6 +57,9 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
     } else if args.lease_ttl.is_some() {
         return Err(refuse("--lease-ttl is only for exports of etcd and Consul".into()));
     }
+    if sample.is_empty() {
+        warnings.push("the input is empty".to_owned());
+    }
     let mut input = Cursor::new(sample).chain(rest.into_inner());
     let converted = match (format, &args.csv) {
         (Format::Text, Some((key, value))) => Converted::csv(input, key, value)?,
@@ -68,7 +71,8 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
             // It is read twice, which a pipe does not allow.
             if start.is_none() {
                 let copy = tempfile::tempfile().and_then(|mut copy| io::copy(&mut input, &mut copy).map(|_| copy));
-                file = copy.map_err(|error| io::Error::other(format!("cannot copy the backup to TMPDIR: {error}")))?;
+                file = copy
+                    .map_err(|error| io::Error::other(format!("cannot copy the backup to TMPDIR: {error}. Set TMPDIR, or name a file")))?;
             }
             verified_backup(file, SeekFrom::Start(start.unwrap_or(0)), args, &mut warnings).map_err(|error| match error {
                 backup::Error::Io(error) => error,

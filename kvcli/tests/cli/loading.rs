@@ -173,7 +173,7 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
     let node = Fake::new(Manner::Serves);
     node.hold((0..9_u8).map(|key| (vec![key], b"a\tb\n".repeat(20_000))));
     let backup = run_at(&[&node], ["backup", "-"]).expect(0).stdout;
-    let cases: [(&[u8], &str, &str); 17] = [
+    let cases: [(&[u8], &str, &str); 19] = [
         (&backup[..700_000], "-", "truncated at offset 700000"),
         (&[b"K", &backup[1..]].concat(), "-", "damaged at offset 0"),
         (&backup, "--redis", "it is a backup"),
@@ -182,6 +182,8 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
         (b"<html>\n", "--etcd", "error page"),
         (br#"{"error":"permission denied","code":7}"#, "--etcd", "permission denied"),
         (b"{}", "--etcd", "no header"),
+        (br#"{"header":{},"kvs":[{"key":"YQ=="}]}"#, "-", "--keys-only"),
+        (b"k,v\na,\"x\nb,\"y\"\nc,3\n", "--csv=k,v", "record 1: text follows a closing quote"),
         (b"", "--consul", "cut off"),
         (br#"{"header":{},"members":[]}"#, "--etcd", "unknown field `members`"),
         (br#"{"header":{},"kvs":[{"key":"YQ=="}],"more":true}"#, "--etcd", "partial"),
