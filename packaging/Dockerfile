@@ -11,7 +11,7 @@ COPY --from=build /dist/bin/kvnode /dist/bin/kvcli /usr/bin/
 COPY --from=build --chown=10001:10001 /dist/data /data
 USER 10001:10001
 VOLUME /data
-ENV KVNODE_DATA_DIR=/data/node KVNODE_LISTEN_CLIENT=0.0.0.0:7117
+ENV TMPDIR=/data KVNODE_DATA_DIR=/data/node KVNODE_LISTEN_CLIENT=0.0.0.0:7117
 EXPOSE 7117 7217 7317
 # Any answer will do: a container is not ill because other nodes are. This command needs no role.
 HEALTHCHECK --start-period=5m CMD ["/usr/bin/kvcli", "member", "list"]
