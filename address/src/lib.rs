@@ -255,7 +255,7 @@ mod tests {
             ("1:2:3:4:5:6:7:8:7118", "write [1:2:3:4:5:6:7:8]:7118"),
             ("[10.0.0.1]:7217", "not an IPv6 address"),
             ("1::2::3:4", "not an IPv6 address"),
-            ("http://h:7217", "not an IPv6 address"),
+            ("http://h:7217", "leave out http://"),
             ("a:1:2", "not an IPv6 address"),
             ("[::1:7217", "closing bracket is missing"),
             ("[::1]7217", "other than a port"),

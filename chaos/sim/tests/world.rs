@@ -19,7 +19,7 @@ fn effects(profile: Profile, seeds: u64) -> Effects {
 fn every_fault_has_its_effect() {
     let mut sum = effects(Profile::Storm, 15);
     sum += &effects(Profile::Network, 10);
-    sum += &effects(Profile::Disk, 40);
+    sum += &effects(Profile::Disk, 100);
     println!("{sum:?}");
     // A recovery needs disk space only for a new segment; the others are rare, and tested in `tests/seeds.rs`.
     let missing: Vec<&str> = Effect::ALL.into_iter().filter(|effect| sum[*effect] == 0).map(Effect::name).collect();

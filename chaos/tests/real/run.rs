@@ -148,7 +148,7 @@ fn clients_notice_nothing_while_nodes_change_between_two_versions() {
     expect_pass(dir.path(), &flags);
     let log = |name: &str| std::fs::read_to_string(dir.path().join("latest").join(name)).expect(name);
     let logs = ["n1.log", "n2.log", "n3.log"].map(log).concat();
-    assert!(logs.contains("which supports level 3"), "{logs}");
+    assert!(logs.contains(&format!("which supports level {}", wire::LEVEL_MAX + 1)), "{logs}");
 }
 
 #[test]
