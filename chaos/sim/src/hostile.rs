@@ -89,6 +89,11 @@ impl World {
             self.send_as(ADMIN, FIRST_CLIENT, node, step as u64, Request::Write { command: &command });
         }
         if has_roles {
+            // Only for a moment is a lease in the log, but not applied. So these ids are tried every time.
+            let last = self.clerks.ledger.last_index().0;
+            for made in (last + 1..=last + 4).map(Index) {
+                self.attempt(node, None, Some(Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(made) })), false, Some(made));
+            }
             self.burst(node, &mut rng);
         }
     }
