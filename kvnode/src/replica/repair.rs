@@ -197,6 +197,7 @@ mod tests {
         let Member { mut node, .. } = Member::leader();
         let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();
         node.replica.begin_refill(EntryId::end_of(raft::Term(1)), roster);
+        node.state.users.set_admin(TokenHash([1; 32])); // it may have been revoked since
         let refused = node.identify(ClientId(1), Credentials { certificate: None, token: Some(TokenHash([1; 32])), from: String::new() });
         assert_eq!(refused.map_err(|refused| refused.reason), Err(RefusedReason::Loading));
         node.request(ClientId(2), 1, Request::GetStale { key: b"k" }, 0);
