@@ -175,8 +175,12 @@ impl Cluster {
 
     /// Keeps the cluster at its present level, so that the older one of two versions can take part for ever.
     pub(crate) fn pin_level(&self) -> Result<(), Failure> {
-        let level = self.overview()?.rows.iter().filter_map(|row| row.status()).map(|status| status.level.level).max();
-        self.clerk()?.pin_level(level).map(drop).map_err(cannot_ask)
+        let pin = || {
+            let level = self.overview()?.rows.iter().filter_map(|row| row.status()).map(|status| status.level.level).max();
+            self.clerk()?.pin_level(level).map(drop).map_err(cannot_ask)
+        };
+        // A new cluster may raise its level between the two requests.
+        pin().or_else(|_| pin())
     }
 
     /// Always a new clerk: the connections of an old one may have ended unnoticed, and its first request would be lost on them.

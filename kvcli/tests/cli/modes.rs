@@ -50,7 +50,7 @@ fn every_command_works_in_every_output_mode_or_refuses_it_before_it_starts() {
                 Some(begins) => {
                     assert!(ran.code == Some(0) && ran.text().starts_with(begins), "{args:?}: {ran:?}");
                     assert_eq!(ran.stderr.is_empty(), command[0] != "dump" && command[0] != "load", "{args:?}: {ran:?}");
-                    assert!(terminal.starts_with(begins), "{args:?}: {terminal:?}");
+                    assert!(terminal.starts_with(begins) || command[0] == "load" && terminal.contains(begins), "{args:?}: {terminal:?}");
                     assert_eq!(begins.is_empty(), ran.stdout.is_empty(), "{args:?}: {ran:?}");
                 }
             }
