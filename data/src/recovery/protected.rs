@@ -350,7 +350,9 @@ impl LogReader {
 
     /// What has happened to the end of the log, if that is more than a torn write.
     fn damage_at_end(&self, promised: &Promised) -> Option<String> {
-        let is_cut_off = self.file_len < promised.segment.size && !self.has_end_mark && !promised.is_closed;
+        // A batch that fills its segment needs no end mark, so none is missing if the cut is within that batch.
+        let lacks_end = !self.has_end_mark || self.gap.is_some() && self.file_len < self.headers_end;
+        let is_cut_off = self.file_len < promised.segment.size && lacks_end && !promised.is_closed;
         let ends_early = || corrupt(promised.segment.name, self.end, Damage::Gap(BatchDamage::Garbage)).to_string();
         (self.end < promised.offset || self.is_gap_synced || is_cut_off).then(|| self.gap.clone().unwrap_or_else(ends_early))
     }

@@ -134,6 +134,15 @@ fn a_destroyed_end_is_known_only_after_a_clean_stop() {
 }
 
 #[test]
+fn a_file_that_ends_within_its_last_batch_is_damaged_even_if_that_batch_filled_it() {
+    for index in 2..40 {
+        let log = protected(index);
+        damage(&log.disk, index, Rot::Truncated);
+        assert!(floor(&restart(&log.disk).0).is_some_and(|floor| id(index, 1).rank() <= floor.rank()), "entry {index}");
+    }
+}
+
+#[test]
 fn a_torn_tail_is_cut_and_reported_once() {
     let log = protected(9);
     damage(&log.disk, 9, Rot::GarbledBlock);
