@@ -92,7 +92,7 @@ impl Connection {
         self.stalled.clear();
     }
 
-    /// A queued message was lost by a script's network conditions: it frees its space in the queue.
+    /// A queued message was lost by a script's network conditions, or is a copy that is dropped: it frees its space in the queue.
     pub(crate) fn never_arrives(&mut self, len: u64) {
         self.queued_bytes = self.queued_bytes.saturating_sub(len);
     }

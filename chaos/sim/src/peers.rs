@@ -48,6 +48,9 @@ impl World {
                 (Posted::InTransit(..), Some(conditions)) => (conditions.delays(sent.is_answer, &mut self.rng), false),
                 (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
             };
+            if sent.arrives_once && delays[1].is_some() {
+                self.network.connection(node, to, sent.purpose).never_arrives(sent.frame.len() as u64);
+            }
             let delays = if sent.arrives_once { [delays[0], None] } else { delays };
             if is_lost {
                 self.report.effects[Effect::LostMessage] += 1;
