@@ -610,7 +610,9 @@ impl Store {
             },
         };
         let mut bytes = Vec::new();
-        salvage_file(&**file, offset, places[places.len() - 1].range_from(&places[0]).end as u64, &mut bytes).map_err(io)?;
+        let len = places[places.len() - 1].range_from(&places[0]).end;
+        salvage_file(&**file, offset, len as u64, &mut bytes).map_err(io)?;
+        bytes.resize(len, 0); // as at the start: a cut that took only zeros has lost nothing
         for (place, index) in places.iter().zip(first.0..) {
             match bytes.get(place.range_from(&places[0])) {
                 Some(encoded) if crc32c::crc32c(encoded) == place.crc => self.loaded.put(Index(index), &[encoded]),

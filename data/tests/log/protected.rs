@@ -143,6 +143,16 @@ fn a_file_that_ends_within_its_last_batch_is_damaged_even_if_that_batch_filled_i
 }
 
 #[test]
+fn an_entry_that_has_lost_only_zeros_to_a_cut_is_read() {
+    let mut log = protected(1);
+    (2..40).for_each(|index| log.append(format!("<{index}>\0\0\0\0").as_bytes()));
+    let last_of_segment = (3..39).find(|index| place(&log.disk, *index).0 != place(&log.disk, index + 1).0).unwrap();
+    let (path, offset) = place(&log.disk, last_of_segment);
+    log.disk.rot(&path, offset + 5, Rot::Truncated, 1);
+    assert_eq!(restart(&log.disk).0.entry(Index(last_of_segment)).unwrap(), log.content.entries[position(last_of_segment)]);
+}
+
+#[test]
 fn a_torn_tail_is_cut_and_reported_once() {
     let log = protected(9);
     damage(&log.disk, 9, Rot::GarbledBlock);
