@@ -1,4 +1,5 @@
 //! The thread behind a clerk and its clones. It makes their calls, and renews their locks and leases.
+//! It is a thread because a guard must be renewed while its owner computes or blocks.
 
 mod lanes; // spreads calls over connections
 

@@ -2,7 +2,7 @@
 //! all are as new as itself. So one command serves on the first day, after a lost disk, and after a restore.
 //!
 //! The safety of an existing cluster does not depend on this decision: members refuse a disk that is not in their log (`replica/announcements.rs`).
-//! But all listed members may be empty while later ones have the data. Those keep dialling, so whoever greets this node is asked, too.
+//! But members that were added later may have the data while all listed ones are empty. So this node also asks every peer that connects to it.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::ops::ControlFlow;

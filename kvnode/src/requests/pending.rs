@@ -165,7 +165,7 @@ fn reply_to(result: WriteResult) -> Reply {
     }
 }
 
-/// Keys have no owner, so most of the memory for data goes to whoever comes first. Only the rest is divided like any other resource.
+/// Keys have no owner, so most of the memory for data is first come, first served. Only the rest is divided like any other resource.
 fn unshared_bytes(max: u64) -> u64 {
     max - max / 8
 }
