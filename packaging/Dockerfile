@@ -1,6 +1,6 @@
 # A node in a container, without a shell or libraries: docker build --file packaging/Dockerfile --tag kvraft .
 # One to try: docker run --rm --publish 127.0.0.1:7117:7117 kvraft dev --insecure
-# Clusters: compose.yaml, kubernetes/, and docs/containers.md.
+# Clusters: compose.yaml, kubernetes/, and docs/operate/containers.md.
 FROM rust:1.95-bookworm AS build
 COPY . /src
 WORKDIR /src

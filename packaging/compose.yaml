@@ -1,5 +1,5 @@
 # Three nodes on one machine: docker compose --file packaging/compose.yaml up --detach
-# There is no TLS: every user of this machine, and every container of this network, can read and write. See docs/containers.md.
+# There is no TLS: every user of this machine, and every container of this network, can read and write. See docs/operate/containers.md.
 name: kvraft
 
 x-node: &node

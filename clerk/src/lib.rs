@@ -1,4 +1,4 @@
-#![doc = include_str!("../../docs/rust-client.md")]
+#![doc = include_str!("../../docs/guide/rust-client.md")]
 #![warn(missing_docs)]
 // The blocking client is built on the async one, which only the feature exports.
 #![cfg_attr(not(feature = "async"), allow(dead_code, unreachable_pub))]

@@ -1,5 +1,5 @@
 //! Every order of events of two clients that buffer transactions on the same two keys, and of somebody who writes them without a claim. Clients and cluster are reduced to the
-//! rules that make buffering safe (docs/CACHES.md). Each rule is also broken once, which the search must notice.
+//! rules that make buffering safe (docs/guide/caches.md). Each rule is also broken once, which the search must notice.
 
 use std::collections::{BTreeSet, HashSet};
 

@@ -1,4 +1,4 @@
-//! The command line as defined with clap. docs/COMMANDS.md has what scripts may rely on.
+//! The command line as defined with clap. docs/reference/commands.md has what scripts may rely on.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn the_example_in_the_documentation_is_a_transaction() {
-        let (_, behind) = include_str!("../../docs/COMMANDS.md").split_once("## Several keys at once").expect("the section");
+        let (_, behind) = include_str!("../../docs/reference/commands.md").split_once("## Several keys at once").expect("the section");
         let example = behind.split("```").nth(1).expect("a block").trim_start_matches(|c| c != '\n');
         let parsed = parse(example.as_bytes(), &Namespace::default()).expect("it works");
         assert_eq!((parsed.checks.len(), parsed.writes.len()), (1, 3));

@@ -173,7 +173,7 @@ impl Lines {
     }
 
     fn line(&self, level: Level, message: &str) -> String {
-        /// Programs read these names: docs/COMMANDS.md.
+        /// Programs read these names: docs/reference/commands.md.
         #[derive(Serialize)]
         struct Document<'a> {
             time: String,

@@ -1,4 +1,4 @@
-# kubectl apply --kustomize packaging/kubernetes. See docs/containers.md.
+# kubectl apply --kustomize packaging/kubernetes. See docs/operate/containers.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [kvraft.yaml, certificates.yaml]

@@ -1,4 +1,4 @@
-# A new volume for kvraft-0, and a pod that restores a backup from its standard input into it. See docs/containers.md.
+# A new volume for kvraft-0, and a pod that restores a backup from its standard input into it. See docs/operate/containers.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,4 +1,4 @@
-//! A simulated machine with its own systemd, on which the package can be installed as in docs/operate.md.
+//! A simulated machine with its own systemd, on which the package can be installed as in docs/operate/install.md.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -46,7 +46,7 @@ impl Machine {
         machine
     }
 
-    /// The same with the services kvnode@n1 to kvnode@n3, installed by the commands of docs/operate.md, and healthy.
+    /// The same with the services kvnode@n1 to kvnode@n3, installed by the commands of docs/operate/install.md, and healthy.
     pub fn with_services() -> Machine {
         let machine = Machine::start();
         // As on the page, but in less time than `apt install` takes.
@@ -127,9 +127,9 @@ impl Drop for Machine {
     }
 }
 
-/// The blocks of commands of docs/operate.md. The second is for each of the three machines.
+/// The blocks of commands of docs/operate/install.md. The second is for each of the three machines.
 pub fn operate_md() -> Vec<&'static str> {
-    let blocks = include_str!("../../docs/operate.md").split("```sh\n").skip(1);
+    let blocks = include_str!("../../docs/operate/install.md").split("```sh\n").skip(1);
     blocks.map(|rest| rest.split("```").next().expect("a text")).collect()
 }
 

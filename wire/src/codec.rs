@@ -180,7 +180,7 @@ pub(crate) fn decode_start<'a, T: Field<'a>>(bytes: &'a [u8]) -> Result<T, Decod
 /// How a field of type `T` is read and written. The implementing type is `T` itself, except for the types below, which only select an encoding for
 /// strings, slices and lists.
 pub(crate) trait Field<'a, T = Self>: Sized {
-    /// The name of the type in docs/PROTOCOL.md.
+    /// The name of the type in docs/reference/protocol.md.
     #[cfg(test)]
     const TYPE_NAME: &'static str = "";
 
@@ -201,7 +201,7 @@ pub(crate) trait Field<'a, T = Self>: Sized {
         Self::TYPE_NAME.into()
     }
 
-    /// The table in docs/PROTOCOL.md that describes it. For a struct: field, type. For an enum: code, variant, fields.
+    /// The table in docs/reference/protocol.md that describes it. For a struct: field, type. For an enum: code, variant, fields.
     #[cfg(test)]
     fn rows() -> Vec<Vec<String>> {
         Vec::new()

@@ -1,6 +1,6 @@
 //! The payloads of log entries. A client's write is copied from its request into every log. The leader may add its author.
 //!
-//! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table in docs/PROTOCOL.md follow from that.
+//! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table in docs/reference/protocol.md follow from that.
 
 use raft::{Index, NodeId};
 

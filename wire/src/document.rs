@@ -1,4 +1,4 @@
-//! Tests that docs/PROTOCOL.md agrees with the code: its tables with the types, its numbers with `limits`, and its example with the output of the
+//! Tests that docs/reference/protocol.md agrees with the code: its tables with the types, its numbers with `limits`, and its example with the output of the
 //! encoder. They fail if only one of them is changed, and print the expected text.
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use crate::codec::Field;
 use crate::hex::hex;
 use crate::*;
 
-const DOCUMENT: &str = include_str!("../../docs/PROTOCOL.md");
+const DOCUMENT: &str = include_str!("../../docs/reference/protocol.md");
 
 /// Modules whose tables are also in the document, with their number.
 const SOURCES: [(&str, &str, usize); 3] = [
@@ -120,7 +120,7 @@ fn the_other_tables_match_the_module_documentation() {
         let in_module = tables(source.lines().map_while(|line| line.strip_prefix("//!")));
         assert_eq!(in_module.len(), count, "{module}");
         for table in in_module {
-            assert!(in_document.contains(&table), "docs/PROTOCOL.md lacks this table of {module}:\n{table:#?}");
+            assert!(in_document.contains(&table), "docs/reference/protocol.md lacks this table of {module}:\n{table:#?}");
         }
     }
 }

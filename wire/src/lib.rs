@@ -2,7 +2,7 @@
 //!
 //! This crate does no I/O. It checks a length against its limit before it reserves memory, and a checksum before it reads the data. Invalid input
 //! causes errors, never a panic. Keys, values and entries are borrowed from the read buffer, not copied. The types in `encoded!` define their
-//! encoding; `docs/PROTOCOL.md` shows them as tables, and says what a client must do.
+//! encoding; `docs/reference/protocol.md` shows them as tables, and says what a client must do.
 //!
 //! ```
 //! use raft::Index;
@@ -35,7 +35,7 @@ pub mod client; // messages between clients and nodes
 mod codec; // the encoding of each type of field
 pub mod command; // payloads of log entries
 #[cfg(test)]
-mod document; // tests that docs/PROTOCOL.md agrees with the code
+mod document; // tests that docs/reference/protocol.md agrees with the code
 pub mod frame; // separates messages in a stream of bytes
 pub mod health; // what is wrong with a node
 pub mod hello; // the first frame on every connection

@@ -38,6 +38,6 @@ pub(crate) fn lint() -> Result<()> {
 
 fn bench_cargo(job: &str) -> Command {
     let mut command = cargo();
-    command.args([job, "--manifest-path", "bench/Cargo.toml"]).env("CARGO_TARGET_DIR", target_dir().join("bench"));
+    command.args([job, "--manifest-path", "tests/bench/Cargo.toml"]).env("CARGO_TARGET_DIR", target_dir().join("bench"));
     command
 }

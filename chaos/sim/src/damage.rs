@@ -1,4 +1,4 @@
-//! Damages synced data, and finds out when a node has repaired it. It stays within the fault model (docs/disks.md), so it spares:
+//! Damages synced data, and finds out when a node has repaired it. It stays within the fault model (docs/operate/disks.md), so it spares:
 //!
 //! - a majority of the disks;
 //! - one of the two copies of `identity` and of `promised`;

@@ -128,7 +128,7 @@ pub(crate) struct InjectArgs {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Inject the fault into nodes of this file, which run on this host and were not started by chaos. See docs/chaos.md.
+    /// Inject the fault into nodes of this file, which run on this host and were not started by chaos. See docs/testing/chaos.md.
     #[arg(long, value_name = "FILE")]
     pub(crate) nodes: Option<PathBuf>,
     /// With --nodes: allow chaos to stop processes and to change the firewall of this host.

@@ -1,4 +1,4 @@
-//! Runs the `sh` blocks of docs/chaos.md from top to bottom in one shell.
+//! Runs the `sh` blocks of docs/testing/chaos.md from top to bottom in one shell.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ fn the_examples_of_the_documentation_work() {
     if lacks("the_examples_of_the_documentation_work") {
         return;
     }
-    let page = include_str!("../../../docs/chaos.md");
+    let page = include_str!("../../../docs/testing/chaos.md");
     let blocks: Vec<&str> = page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().expect("a text")).collect();
     assert!(blocks.len() >= 4, "{} blocks", blocks.len());
     let dir = place::directory();

@@ -302,7 +302,7 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
 fn docs_operate_md_explains_every_alert() {
     let alerts =
         include_str!("../../../../packaging/monitoring/alerts.yml").lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let rows = include_str!("../../../../docs/operate.md").lines().filter_map(|line| line.strip_prefix("| `Kvnode"));
+    let rows = include_str!("../../../../docs/operate/install.md").lines().filter_map(|line| line.strip_prefix("| `Kvnode"));
     let explained: Vec<String> = rows.map(|row| format!("Kvnode{}", row.split('`').next().unwrap())).collect();
     assert_eq!(explained, alerts.collect::<Vec<_>>());
 }

@@ -1,0 +1,30 @@
+//! The commands, variables, mounts and probes of the files for containers, in namespaces: see `containers.sh`.
+
+use tests::cli::LONG_TIMEOUT;
+use tests::{Ran, host, place, programs};
+
+fn play(scenario: &str, test: &str) {
+    if host::lacks("containers", test) {
+        return;
+    }
+    let (dir, mut command) = (place::directory(), programs::command("unshare"));
+    command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
+    command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/system/containers.sh"), scenario, LONG_TIMEOUT]);
+    command.arg(programs::kvnode().parent().expect("a directory")).current_dir(dir.path());
+    Ran::run(command, b"").expect_code(0);
+}
+
+#[test]
+fn one_container_is_a_node_to_try() {
+    play("try", "one_container_is_a_node_to_try");
+}
+
+#[test]
+fn the_compose_file_founds_a_cluster_and_replaces_a_lost_volume() {
+    play("compose", "the_compose_file_founds_a_cluster_and_replaces_a_lost_volume");
+}
+
+#[test]
+fn the_stateful_set_founds_a_cluster_is_restored_and_grows() {
+    play("kubernetes", "the_stateful_set_founds_a_cluster_is_restored_and_grows");
+}

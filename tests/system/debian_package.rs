@@ -1,0 +1,146 @@
+//! The package and its services, installed as in docs/operate/install.md, on a simulated machine with its own systemd.
+
+use tests::host;
+use tests::machine::{Machine, operate_md};
+use tests::wait::{WAIT_MAX, wait_until};
+
+const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+
+const KVCLI: &str = "kvcli --endpoints 10.0.0.1,10.0.0.2,10.0.0.3";
+
+#[test]
+fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_with_0() {
+    if host::lacks("systemd", "three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_with_0") {
+        return;
+    }
+    let machine = Machine::with_services();
+    machine.run(&format!("{KVCLI} put city Turin"));
+    for name in NAMES {
+        let unit = format!("kvnode@{name}");
+        assert_eq!(machine.property(&unit, "ActiveState"), "active");
+        assert!(machine.property(&unit, "StatusText").starts_with(name), "the status line says how it is");
+        let pid = machine.property(&unit, "MainPID");
+        assert_eq!(machine.run(&format!("stat -c %U /proc/{pid}")), "kvnode");
+        assert_eq!(machine.run(&format!("stat -c '%a %U' /var/lib/kvnode/{name}")), "700 kvnode");
+    }
+    let warnings = machine.run("journalctl --quiet --output=cat --priority=warning --unit=kvnode@n1");
+    assert!(!warnings.contains("clients at"), "{warnings}");
+    assert!(machine.run("journalctl --quiet --output=cat KVRAFT_ROLE=leader").contains("elected"), "the journal has fields");
+
+    // From now on a client writes, one increment after the other.
+    machine.run(&format!(
+        "(until [ -e /tmp/enough ]; do {KVCLI} incr writes >/dev/null || echo failed; echo tried; sleep 0.1; done >/tmp/writes; touch /tmp/ended) >/dev/null 2>&1 &"
+    ));
+    systemd_restarts(&machine, "n1", "SIGKILL");
+    // The unit has WatchdogSec=30s, which would take long here.
+    machine.run("cd /etc/systemd/system; mkdir kvnode@n2.service.d; printf '[Service]\\nWatchdogSec=5s\\n' >kvnode@n2.service.d/soon.conf");
+    machine.run("systemctl daemon-reload; systemctl restart kvnode@n2");
+    machine.wait_healthy();
+    systemd_restarts(&machine, "n2", "SIGSTOP");
+    let before = machine.number("kvnode@n3", "MainPID");
+    machine.run("systemctl reload kvnode@n3");
+    wait_until("it has reloaded", WAIT_MAX, || machine.run("journalctl --quiet --output=cat --unit=kvnode@n3").contains("SIGHUP: "));
+    wait_until("systemd has heard it", WAIT_MAX, || machine.property("kvnode@n3", "SubState") == "running");
+    assert_eq!(machine.number("kvnode@n3", "MainPID"), before);
+    machine.run("touch /tmp/enough");
+    wait_until("the client has ended", WAIT_MAX, || machine.try_run("test -e /tmp/ended").is_ok_and(|ran| ran.code == 0));
+    let tried = machine.run("cat /tmp/writes");
+    assert!(!tried.contains("failed"), "the others serve while one is away: {tried}");
+    assert_eq!(machine.run(&format!("{KVCLI} get writes")), tried.lines().count().to_string());
+
+    machine.run("systemctl stop kvnode.target");
+    for name in NAMES {
+        let unit = format!("kvnode@{name}");
+        // The command waits for the target only.
+        wait_until("it has stopped", WAIT_MAX, || machine.property(&unit, "ActiveState") != "deactivating");
+        let ended = ["ActiveState", "Result", "ExecMainStatus"].map(|property| machine.property(&unit, property));
+        assert_eq!(ended, ["inactive", "success", "0"], "{unit}");
+    }
+    // Environment variables alone will do, too.
+    machine.run("rm /etc/kvnode/n1.toml; printf 'KVNODE_%s\\n' LISTEN_CLIENT=10.0.0.1:7117 TLS=/etc/kvnode/n1.pem > /etc/kvnode/n1.env");
+    machine.run("systemctl start kvnode.target");
+    machine.wait_healthy();
+    assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
+}
+
+/// After this signal systemd must start the node again, and then all are well.
+fn systemd_restarts(machine: &Machine, name: &str, signal: &str) {
+    let unit = format!("kvnode@{name}");
+    let before = machine.number(&unit, "MainPID");
+    machine.run(&format!("systemctl kill --signal={signal} {unit}"));
+    wait_until("systemd has started it again", WAIT_MAX, || {
+        machine.number(&unit, "NRestarts") == 1 && ![0, before].contains(&machine.number(&unit, "MainPID"))
+    });
+    machine.wait_healthy();
+}
+
+#[test]
+fn a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage() {
+    if host::lacks("systemd", "a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage") {
+        return;
+    }
+    let machine = Machine::with_services();
+    machine.run(&format!("{KVCLI} put city Turin; systemctl stop kvnode@n1"));
+    machine.run("truncate -s 0 /var/lib/kvnode/n1/promised*; kvcli --endpoints 10.0.0.2 put city Rome");
+    let ran = machine.try_run("systemctl start kvnode@n1").expect("systemctl runs");
+    ran.expect_code(1);
+    let ended = ["ActiveState", "ExecMainStatus", "NRestarts"].map(|property| machine.property("kvnode@n1", property));
+    assert_eq!(ended, ["failed", "65", "0"], "nothing mends itself by starting again");
+    let journal = machine.run("journalctl --quiet --output=cat --priority=err --unit=kvnode@n1");
+    assert!(journal.contains("/var/lib/kvnode/n1/promised"), "{journal}");
+    assert_eq!(machine.run("kvcli --endpoints 10.0.0.2 get city"), "Rome", "the others serve");
+}
+
+#[test]
+fn the_commands_for_operators_work_on_the_installed_package() {
+    if host::lacks("systemd", "the_commands_for_operators_work_on_the_installed_package") {
+        return;
+    }
+    let machine = Machine::with_services();
+    make_next_version(&machine);
+    // In one shell, as an operator would. `apt` asks nothing, because it has no terminal.
+    let commands = operate_md()[2..].concat();
+    let text = machine.run(&format!("unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1", commands.replace('\'', r"'\''")));
+    for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "level 4 ", "exit code 5"] {
+        assert!(text.contains(words), "no {words:?} in\n{text}");
+    }
+}
+
+/// Replaces the package in `/srv` by one with a higher version.
+fn make_next_version(machine: &Machine) {
+    machine.run(
+        "cd /srv; dpkg-deb --raw-extract kvraft_*.deb next; rm kvraft_*.deb
+        sed -i 's/^Version: .*/&+next/' next/DEBIAN/control; dpkg-deb -Znone --build next kvraft_next.deb",
+    );
+}
+
+#[test]
+fn an_upgrade_restarts_no_node_a_removal_keeps_the_data_and_a_purge_leaves_nothing() {
+    if host::lacks("systemd", "an_upgrade_restarts_no_node_a_removal_keeps_the_data_and_a_purge_leaves_nothing") {
+        return;
+    }
+    let machine = Machine::with_services();
+    machine.run(&format!("{KVCLI} put city Turin"));
+    let pids = || NAMES.map(|name| machine.number(&format!("kvnode@{name}"), "MainPID"));
+    let before = pids();
+    make_next_version(&machine);
+    let told = machine.run("dpkg --install /srv/kvraft_next.deb");
+    assert!(told.contains("systemctl restart kvnode@NAME"), "{told}");
+    assert_eq!(pids(), before);
+    for name in NAMES {
+        machine.run(&format!("systemctl restart kvnode@{name}; {KVCLI} wait --all"));
+    }
+    assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
+
+    machine.run("dpkg --remove kvraft");
+    assert_eq!(pids(), [0; 3], "a removal stops the nodes");
+    machine.run("dpkg --install /srv/kvraft_next.deb; systemctl start kvnode.target");
+    machine.wait_healthy();
+    assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
+
+    let installed = "{ dpkg --listfiles kvraft; find /etc /var/lib -name '*kvnode*'; } | grep kv | sort";
+    let installed = machine.run(installed).replace('\n', " ");
+    machine.run("dpkg --purge kvraft");
+    assert_eq!(pids(), [0; 3]);
+    assert_eq!(machine.run(&format!("ls -d {installed} 2>/dev/null || true")), "", "of {installed}");
+}
