@@ -80,9 +80,8 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
     ] {
         copy(&root().join(from), to, 0o644)?;
     }
-    for page in std::fs::read_dir(root().join("docs"))? {
-        let page = page?;
-        copy(&page.path(), &format!("share/doc/kvraft/docs/{}", page.file_name().to_string_lossy()), 0o644)?;
+    for page in crate::workspace::files()?.iter().filter(|path| path.starts_with("docs/")) {
+        copy(&root().join(page), &format!("share/doc/kvraft/{page}"), 0o644)?;
     }
     Ok(())
 }

@@ -1,7 +1,5 @@
 //! Rules for the sources that the compiler does not check.
 
-use std::path::Path;
-
 use anyhow::{Result, bail};
 
 pub(crate) fn run() -> Result<()> {
@@ -23,10 +21,8 @@ pub(crate) fn run() -> Result<()> {
 
 /// Every Rust source file of the workspace: its path from the root, and its text.
 pub(crate) fn sources() -> Result<Vec<(String, String)>> {
-    let mut found = Vec::new();
-    walk(&crate::root(), "", &mut found)?;
-    found.sort();
-    Ok(found)
+    let paths = crate::workspace::files()?.into_iter().filter(|path| path.ends_with(".rs"));
+    paths.map(|path| crate::read(&path).map(|text| (path, text))).collect()
 }
 
 /// The parts of a node, and the crate that defines each. The simulator must use these: with its own versions it would test them instead of the
@@ -56,22 +52,6 @@ fn look_for_doubles(path: &str, text: &str, findings: &mut Vec<String>) {
             findings.push(format!("{path}: a second `{}`; the one of {home} is for all: {}", what.trim(), line.trim()));
         }
     }
-}
-
-fn walk(dir: &Path, prefix: &str, found: &mut Vec<(String, String)>) -> Result<()> {
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let path = format!("{prefix}{name}");
-        if entry.file_type()?.is_dir() {
-            if !["target", ".git", "runs"].contains(&name.as_str()) {
-                walk(&entry.path(), &format!("{path}/"), found)?;
-            }
-        } else if name.ends_with(".rs") {
-            found.push((path, std::fs::read_to_string(entry.path())?));
-        }
-    }
-    Ok(())
 }
 
 fn look(path: &str, text: &str, findings: &mut Vec<String>) {
@@ -122,7 +102,7 @@ mod tests {
         assert_eq!(findings("data/src/lib.rs", "// todo!() is not code"), 0);
         assert_eq!(findings("data/src/lib.rs", "#[ignore = \"slow\"]"), 1);
         assert_eq!(findings("raft/src/raft.rs", "use std::time::Instant;"), 2);
-        assert_eq!(findings("kvnode/src/clock.rs", "use std::time::Instant;"), 0);
+        assert_eq!(findings("kvnode/node/src/clock.rs", "use std::time::Instant;"), 0);
         assert_eq!(findings("tests/src/x.rs", "std::thread::sleep(a);"), 1);
         assert_eq!(findings("tests/src/x.rs", "// sleeps because time is the input\nstd::thread::sleep(a);"), 0);
         assert_eq!(findings("chaos/sim/src/x.rs", "pub(crate) struct Sessions {"), 1);

@@ -51,3 +51,21 @@ pub(crate) fn temp_dir(name: &str) -> Result<PathBuf> {
 pub(crate) fn read(path: &str) -> Result<String> {
     std::fs::read_to_string(root().join(path)).with_context(|| format!("cannot read {path}"))
 }
+
+/// The paths of all files of the workspace from its root, sorted, without those that builds and runs make.
+pub(crate) fn files() -> Result<Vec<String>> {
+    let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(root().join(&folder))? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if !entry.file_type()?.is_dir() {
+                files.push(format!("{folder}{name}"));
+            } else if !["target", ".git", "runs"].contains(&name.as_str()) {
+                folders.push(format!("{folder}{name}/"));
+            }
+        }
+    }
+    files.sort();
+    Ok(files)
+}
