@@ -1,7 +1,9 @@
 //! `chaos check`: a history, judged.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{
+    BufRead, BufReader, Write, {self},
+};
 use std::path::Path;
 
 use checker::{Limits, Outcome, Verdict};

@@ -1,8 +1,7 @@
 //! The exit codes of commands, which scripts rely on, and the errors that lead to them.
 
-use std::fmt;
-use std::io;
 use std::process::ExitCode;
+use std::{fmt, io};
 
 /// Not every code is reached by every command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -26,7 +26,9 @@ use crate::fault::effect::Effect;
 use crate::fault::shape::Shape;
 use crate::fault::target::{Scene, Target};
 use crate::fault::{Fault, LinkFault, ProcessFault};
-use crate::journal::{self, Journal, Undo};
+use crate::journal::{
+    Journal, Undo, {self},
+};
 
 /// The timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);

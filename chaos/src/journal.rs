@@ -5,7 +5,9 @@
 //! themselves.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};

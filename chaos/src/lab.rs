@@ -11,7 +11,9 @@ mod partition; // K-A6, M-K5: one partition, step by step
 mod puts; // M-K: conditional puts of one key
 mod stage; // a cluster, its network and the history of all calls // the parameters of a case
 
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::time::{Duration, Instant};
 
 use clap::Args;

@@ -18,7 +18,6 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-
 use cli::{Cli, Command};
 use ending::{Ending, Failure};
 

@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 use std::hint::black_box;
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};

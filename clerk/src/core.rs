@@ -41,17 +41,16 @@ use wire::command::SessionId;
 use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
 use wire::{AccessToken, FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Request, Welcome};
 
-pub use self::ids::{CallNumber, ConnectionId};
-pub use self::timeouts::Timeouts;
-pub use crate::answer::{Answer, Cursor};
-
 use self::call::{Attempt, AttemptKind, Call, Phase};
 use self::credentials::Credentials;
 use self::ids::RequestId;
+pub use self::ids::{CallNumber, ConnectionId};
 use self::refresh::Refresh;
 use self::servers::{Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
+pub use self::timeouts::Timeouts;
 use self::timers::Timers;
+pub use crate::answer::{Answer, Cursor};
 use crate::ask::Ask;
 use crate::error::ClerkError;
 use crate::range::Range;

@@ -36,15 +36,18 @@ mod scan; // reading many keys, page by page
 mod transaction; // several keys at once, all or nothing
 mod watch; // changes of keys, as they happen
 
+pub use core::{CallNumber, Timeouts};
+
 pub use address::AddressError;
 pub use answer::{Answer, Cursor, Deleted, Incremented, Reading, StaleReading, Stored};
 pub use ask::Ask;
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
-pub use core::{CallNumber, Timeouts};
 pub use driver::Driver;
 pub use endpoint::{parse_endpoint, parse_endpoints};
 pub use error::ClerkError;
 pub use guard::{Fence, Guard, LeaseGuard, LockGuard, LockRequest};
+#[cfg(feature = "async")]
+pub use handle::AsyncClerk;
 pub use handle::Clerk;
 pub use keep_alive::{KeepAlive, since_boot};
 pub use listed::Listed;
@@ -54,11 +57,17 @@ pub use overview::{Overview, Verdict};
 pub use raft::{ClusterId, Index, NodeId, Term};
 pub use range::Range;
 pub use reason::{Reason, Tried};
+#[cfg(feature = "async")]
+pub use scan::AsyncScan;
 pub use scan::Scan;
 pub use tls::{Client as Tls, FileError as TlsError};
 pub use token::{Purpose, Token};
 pub use token_file::read_token;
+#[cfg(feature = "async")]
+pub use transaction::AsyncTransaction;
 pub use transaction::Transaction;
+#[cfg(feature = "async")]
+pub use watch::AsyncWatch;
 pub use watch::{Follow, Update, Watch, WatchOptions};
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
@@ -67,5 +76,3 @@ pub use wire::{
     MemberRole, NewLease, NodeStatus, Op, OwnedOp, Page, RefusedReason, RejectedReason, SessionId, User, Value, WriteOutcome, Written,
 };
 pub use worker::Pending;
-#[cfg(feature = "async")]
-pub use {handle::AsyncClerk, scan::AsyncScan, transaction::AsyncTransaction, watch::AsyncWatch};

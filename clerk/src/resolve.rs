@@ -2,12 +2,11 @@
 //! delay the others. A name is looked up again for each connection. Its last addresses are used only if that fails or hangs.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use address::Address;
 use mio::Waker;

@@ -157,7 +157,6 @@ fn text_len() -> usize {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-
     use wire::{Expect, Op};
 
     use super::*;

@@ -14,7 +14,9 @@
 //! The file is written as `identity.tmp`, synced and renamed, and the directory is synced. So a crash leaves the whole file or none, and perhaps
 //! `identity.tmp`. A protected directory has the same bytes in `identity.copy`, and either file is enough.
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 
 use byteorder::{ByteOrder, LE, ReadBytesExt, WriteBytesExt};
 use crc32c::crc32c;

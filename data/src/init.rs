@@ -4,7 +4,9 @@ use std::io;
 
 use raft::{EntryHeader, EntryId, HardState, Index, Term};
 
-use crate::batch::{self, BatchFields, BatchKind, read_batches};
+use crate::batch::{
+    BatchFields, BatchKind, read_batches, {self},
+};
 use crate::checksum::Seed;
 use crate::disk::{Disk, exists, read_all, write_zeros};
 use crate::error::InitError;

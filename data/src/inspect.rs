@@ -4,7 +4,9 @@ use std::io;
 
 use raft::{ClusterId, EntryHeader, Index};
 
-use crate::batch::{self, BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from};
+use crate::batch::{
+    BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from, {self},
+};
 use crate::disk::{Disk, nonzero_len, salvage};
 use crate::error::{BatchDamage, Damage, IdentityError, Inconsistency, OpenError};
 use crate::identity::{Identity, bad_copies, is_protected, read_identity};

@@ -1,7 +1,9 @@
 //! A real directory. It measures the duration of syncs.
 
 use std::cell::{Cell, RefCell};
-use std::fs::{self, DirBuilder, OpenOptions, Permissions};
+use std::fs::{
+    DirBuilder, OpenOptions, Permissions, {self},
+};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
@@ -15,7 +17,9 @@ use nix::libc;
 use nix::sys::statfs::statfs;
 use nix::sys::statvfs::statvfs;
 
-use crate::direct::{self, DirectWriter};
+use crate::direct::{
+    DirectWriter, {self},
+};
 use crate::disk::{Disk, File, write_zeros};
 use crate::identity::{IDENTITY, IDENTITY_COPY};
 use crate::lock::LOCK;

@@ -35,9 +35,12 @@ mod protected;
 use std::collections::VecDeque;
 use std::io;
 
+pub(crate) use protected::recover as recover_protected;
 use raft::{ClusterId, CoverageMarks, EntryId, EntryMeta, HardState, Index, Term};
 
-use crate::batch::{self, BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches};
+use crate::batch::{
+    BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches, {self},
+};
 use crate::disk::{Disk, File, is_zero_from, read_all, write_zeros};
 use crate::error::{Damage, Inconsistency, OpenError};
 use crate::free_segments::{FreeSegments, without_suffix};
@@ -50,11 +53,11 @@ use crate::salt::Salt;
 use crate::segment::{HeaderError, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
-use crate::snapshots::{self, SnapshotFiles, Snapshots};
+use crate::snapshots::{
+    SnapshotFiles, Snapshots, {self},
+};
 use crate::spare::Spare;
 use crate::store::{Notice, Repairs};
-
-pub(crate) use protected::recover as recover_protected;
 
 /// What raft starts from.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -30,12 +30,14 @@
 //!
 //! Zeros after the size in the header are ignored: some file systems leave them after a power cut.
 
-use crc32c::crc32c;
 use std::io;
 
+use crc32c::crc32c;
 use raft::ClusterId;
 
-use crate::batch::{self, BatchFields};
+use crate::batch::{
+    BatchFields, {self},
+};
 use crate::checksum::Seed;
 use crate::disk::{File, nonzero_len};
 use crate::error::Damage;

@@ -9,8 +9,12 @@ use std::collections::VecDeque;
 use std::io;
 
 use raft::{CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveToken, Start, Terms};
+pub use repair::Notice;
+pub(crate) use repair::Repairs;
 
-use crate::batch::{self, BatchFields, BatchKind, LogEnd};
+use crate::batch::{
+    BatchFields, BatchKind, LogEnd, {self},
+};
 use crate::cache::Cache;
 use crate::checksum::Seed;
 use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
@@ -29,8 +33,6 @@ use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 use crate::snapshots::{Snapshots, is_no_space};
 use crate::spare::Spare;
 use crate::starts;
-pub use repair::Notice;
-pub(crate) use repair::Repairs;
 
 /// Encoded length of term and vote, as counted by `log_bytes`.
 const HARD_STATE_LEN: u64 = 16;

@@ -14,6 +14,11 @@ mod watchers; // clients that watch the keys meanwhile
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
 
+use clerk::core::Core;
+use clerk::error::{ClerkError, local};
+use clerk::namespace::Namespace;
+use clerk::transport::{Finished, Transport};
+use clerk::{Options, new_core};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 pub(crate) use self::args::{BenchArgs, BenchOp};
@@ -21,11 +26,6 @@ use self::caches::{Caches, Reads};
 use self::load::{KEYS, Load};
 pub(crate) use self::meter::Report;
 use self::watchers::Watchers;
-use clerk::core::Core;
-use clerk::error::{ClerkError, local};
-use clerk::namespace::Namespace;
-use clerk::transport::{Finished, Transport};
-use clerk::{Options, new_core};
 
 /// Interval of checks that depend only on time: the phases, and calls to be repeated.
 const TICK_US: u64 = 2_000;

@@ -1,6 +1,8 @@
 //! Runs a call for a user: prints what it waits for, and lets Ctrl-C end it with a result.
 
-use std::io::{self, IsTerminal};
+use std::io::{
+    IsTerminal, {self},
+};
 use std::time::{Duration, Instant};
 
 use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Op, Overview, Token, Tried, Written};

@@ -5,16 +5,17 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use crate::backups::BackupArgs;
-use crate::bench::BenchArgs;
-use crate::load::LoadArgs;
-use crate::tls_files::TlsArgs;
-use crate::users::UserArgs;
 use address::{Address, parse_member};
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clerk::Token;
 use wire::limits::{TTL_MS_MAX, TTL_MS_MIN};
 use wire::{LeaseId, NewLease};
+
+use crate::backups::BackupArgs;
+use crate::bench::BenchArgs;
+use crate::load::LoadArgs;
+use crate::tls_files::TlsArgs;
+use crate::users::UserArgs;
 
 const TEMPLATE: &str = "\
 {about}

@@ -1,39 +1,30 @@
 //! Implements the commands.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, IsTerminal as _};
+use std::io::{
+    IsTerminal as _, {self},
+};
 use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
 
-use crate::bench::{BenchArgs, BenchError, BenchOp};
 use clerk::overview::Row;
 use clerk::{Answer, Ask, ClerkError, Expect, Reading, Verdict, WriteOutcome, Written};
 use text::words::quote;
 use wire::{MemberRole, Op};
 
-use crate::backups;
-use crate::calls;
+use crate::bench::{BenchArgs, BenchError, BenchOp};
 use crate::cli::{Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
-use crate::doctor;
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
 use crate::interrupts::Interrupts;
-use crate::leases;
-use crate::levels;
-use crate::load;
-use crate::locks;
-use crate::members;
-use crate::output::{self, say};
-use crate::prefixes;
-use crate::scans;
+use crate::output::{
+    say, {self},
+};
 use crate::settings::{Settings, clerk};
 use crate::terminal::Terminal;
-use crate::transactions;
-use crate::users;
 use crate::value::Source;
-use crate::watch;
-use crate::watch_status;
+use crate::{backups, calls, doctor, leases, levels, load, locks, members, prefixes, scans, transactions, users, watch, watch_status};
 
 /// Interval of status requests while the cluster is not ready.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);

@@ -13,7 +13,9 @@ use crate::cli::{LeaseCommand, Mode, one_word};
 use crate::failure::{Failure, plainly};
 use crate::holder::Holder;
 use crate::interrupts::Interrupts;
-use crate::output::{self, document, say};
+use crate::output::{
+    document, say, {self},
+};
 use crate::settings::{Settings, clerk};
 
 const COLUMNS: [&str; 7] = ["LEASE", "TIME", "LEFT", "KEYS", "USER", "HOST", "SINCE"];

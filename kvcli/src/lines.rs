@@ -5,14 +5,15 @@
 //! has `key` or `key_b64`, `value` or `value_b64`, and perhaps `version`, as in `scan -o json`, which is ignored. With `remaining_ms` the key gets
 //! a lease of its own for that time.
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 
 use serde::{Deserialize, Serialize};
 use wire::limits::{KEY_LEN_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_LEN_MAX};
 use wire::{NewLease, Op};
 
-use crate::byte_order_mark;
-use crate::json;
+use crate::{byte_order_mark, json};
 
 /// The longest possible line of a pair: JSON may write each byte as `\u0000`, plus names and brackets.
 pub(crate) const LINE_LEN_MAX: usize = 6 * (KEY_LEN_MAX + VALUE_LEN_MAX) + 1024;

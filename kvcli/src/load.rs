@@ -16,16 +16,16 @@ use text::Progress;
 use wire::limits::SESSION_WINDOW;
 
 pub(crate) use self::args::LoadArgs;
-use crate::backups;
-use crate::byte_order_mark;
-use crate::calls;
 use crate::escape::escape;
 use crate::failure::{Failure, Unsettled, plainly};
 use crate::interrupts::Interrupts;
 use crate::line_reader::{Line, LineReader, ReaderMessage};
 use crate::lines::Pair;
-use crate::output::{self, say};
+use crate::output::{
+    say, {self},
+};
 use crate::settings::{Settings, clerk, finish_line};
+use crate::{backups, byte_order_mark, calls};
 
 /// Lines in flight: the window of a session.
 const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;

@@ -14,12 +14,13 @@ use text::table;
 use crate::cli::{LockArgs, Mode, one_word};
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
-use crate::holder;
 use crate::interrupts::{Interrupts, ending_signals};
-use crate::json;
-use crate::output::{self, document, say};
+use crate::output::{
+    document, say, {self},
+};
 use crate::settings::{Settings, clerk};
 use crate::supervisor::{Order, Supervised, caught_signals};
+use crate::{holder, json};
 
 const COLUMNS: [&str; 9] = ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
 

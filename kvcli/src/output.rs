@@ -1,15 +1,17 @@
 //! Prints results in every output mode.
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::time::Duration;
 
-use crate::bench::{BenchArgs, BenchOp, Report};
 use clap::builder::styling::AnsiColor;
 use clerk::{Item, Overview, Reading, Verdict, WriteOutcome, Written};
 use raft::Index;
 use serde::Serialize;
 use wire::NodeStatus;
 
+use crate::bench::{BenchArgs, BenchOp, Report};
 use crate::cli::Mode;
 use crate::escape::escape;
 use crate::failure::Failure;

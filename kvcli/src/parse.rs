@@ -9,10 +9,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::FromArgMatches as _;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-
 use text::words::quote;
 
-use crate::cli::{self, Cli, PLAIN};
+use crate::cli::{
+    Cli, PLAIN, {self},
+};
 use crate::habits;
 
 /// The first word is the name of the program.

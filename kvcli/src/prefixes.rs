@@ -12,7 +12,9 @@ use crate::cli::{DeleteArgs, Mode};
 use crate::escape::escape;
 use crate::failure::Failure;
 use crate::output::{document, say};
-use crate::scans::{self, Streamed};
+use crate::scans::{
+    Streamed, {self},
+};
 use crate::settings::Settings;
 
 #[derive(Serialize)]

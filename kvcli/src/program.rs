@@ -1,10 +1,14 @@
 //! The main function. `commands` implements the commands, `exit` defines the exit codes.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::process::ExitCode;
 
-use crate::cli::{self, Cli, Command};
+use crate::cli::{
+    Cli, Command, {self},
+};
 use crate::shared_clerk::SharedClerk;
 use crate::{commands, demo, exit, parse, shell, supervisor};
 

@@ -8,14 +8,15 @@ use std::os::unix::ffi::OsStringExt;
 use clerk::{Answer, Ask, ClerkError, Item, Range};
 
 use self::pages::Scan;
-use crate::calls;
 use crate::cli::{Mode, RangeArgs, ScanArgs};
 use crate::escape::escape;
 use crate::failure::{Failure, plainly};
 use crate::interrupts::Interrupts;
-use crate::lines;
-use crate::output::{self, Items, say};
+use crate::output::{
+    Items, say, {self},
+};
 use crate::settings::{Settings, clerk};
+use crate::{calls, lines};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, args.range.keys_only).fitted();

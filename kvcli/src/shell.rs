@@ -8,7 +8,9 @@ mod completion; // completion of commands, options and keys
 mod prompt; // reads lines from a terminal
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{
+    BufRead as _, IsTerminal as _, Write as _, {self},
+};
 
 use anyhow::Context as _;
 use clerk::{Namespace, Options};
@@ -16,15 +18,18 @@ use text::words;
 
 use self::completion::Completion;
 use self::prompt::Prompt;
-use crate::byte_order_mark;
-use crate::cli::{self, Cli, Command, Global};
-use crate::commands;
+use crate::cli::{
+    Cli, Command, Global, {self},
+};
 use crate::demo::Controls;
-use crate::exit::{self, report};
+use crate::exit::{
+    report, {self},
+};
 use crate::failure::Failure;
 use crate::output::say;
 use crate::settings::Settings;
 use crate::shared_clerk::SharedClerk;
+use crate::{byte_order_mark, commands};
 
 const HELP: &str = "In this shell:
   help [COMMAND]   describe a command and its options

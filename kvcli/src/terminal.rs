@@ -1,7 +1,9 @@
 //! The size of the terminal on standard output, and whether to use colours.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io::{
+    IsTerminal as _, {self},
+};
 
 use clap::builder::styling::AnsiColor;
 use terminal_size::{Height, Width};

@@ -2,7 +2,9 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read};
+use std::io::{
+    IsTerminal as _, Read, {self},
+};
 use std::num::NonZeroU64;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
@@ -15,14 +17,15 @@ use text::words;
 use wire::client::WriteError;
 use wire::{Condition, KeyWrite, LeaseId, NewLease, Op, OwnedTransaction};
 
-use crate::byte_order_mark;
 use crate::calls::settle;
 use crate::cli::{parse_lease, parse_ttl};
 use crate::escape::escape;
 use crate::failure::Failure;
-use crate::json;
-use crate::output::{self, say};
+use crate::output::{
+    say, {self},
+};
 use crate::settings::Settings;
+use crate::{byte_order_mark, json};
 
 /// JSON may write each byte of a transaction as `\u0000`.
 const INPUT_LEN_MAX: u64 = 8 << 20;

@@ -2,14 +2,15 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{
+    IsTerminal, Read, {self},
+};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use anyhow::Context;
-use wire::limits::VALUE_LEN_MAX;
-
 use text::words::quote;
+use wire::limits::VALUE_LEN_MAX;
 
 use crate::cli::Write;
 use crate::escape::escape;

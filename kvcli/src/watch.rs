@@ -18,12 +18,10 @@ use self::event::Event;
 use self::printer::Printer;
 use self::signals::Signals;
 use self::updates::Updates;
-use crate::calls;
 use crate::cli::WatchArgs;
 use crate::failure::{Failure, plainly};
-use crate::output;
-use crate::scans;
 use crate::settings::{Settings, clerk};
+use crate::{calls, output, scans};
 
 pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     if args.limit == Some(0) && args.into.is_none() {

@@ -1,6 +1,8 @@
 //! `status --watch`: prints the status every second.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{
+    IsTerminal as _, Write as _, {self},
+};
 use std::time::Duration;
 
 use clerk::{Overview, Verdict};

@@ -23,11 +23,13 @@
 
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::{Applied, Change, WriteResult};
+use node::{Applied, Change, WriteResult};
 use raft::Index;
 
 use crate::exit::{Exit, Failure, OrExit};
@@ -150,11 +152,11 @@ fn end_of(tail: &[u8], is_all: bool) -> Option<(Index, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use raft::{EntryId, Term};
-    use wire::WriteOutcome;
-    use wire::Written;
     use wire::command::{CallId, SessionId};
+    use wire::{WriteOutcome, Written};
+
+    use super::*;
 
     fn write(index: u64, seq: u64, result: WriteResult) -> Applied {
         let call = CallId { session: SessionId(0xab), birth_index: Index(1), seq, first_unanswered: 1 };

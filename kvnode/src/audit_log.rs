@@ -6,7 +6,9 @@
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{
+    Read as _, Seek as _, SeekFrom, Write as _, {self},
+};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,12 +16,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
+use node::audit::{AuditRecord, Operation};
+use node::shares::Hold;
 use serde::Serialize;
 use text::text_or_base64;
 
 use crate::exit::{Exit, Failure, OrExit};
-use crate::requests::audit::{AuditRecord, Operation};
-use crate::requests::shares::Hold;
 
 /// A line that has waited for this long is a finding.
 const STALLED: Duration = Duration::from_secs(2);
@@ -247,8 +249,9 @@ fn open(path: &Path) -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
+    use node::shares::{Account, Resource};
+
     use super::*;
-    use crate::requests::request_id::RequestId;
 
     fn record(key: &[u8]) -> AuditRecord {
         let operation = Operation { name: "put", key: Some(key.to_vec()), what: None };
@@ -256,7 +259,7 @@ mod tests {
             user: None,
             from: "10.0.0.7:5000".to_owned(),
             operations: vec![operation],
-            room: RequestId::of(1).hold,
+            room: std::rc::Rc::<Account>::default().hold(Resource::Requests, 0),
             position: Some(raft::Index(7)),
             outcome: "done",
         }

@@ -1,11 +1,12 @@
 //! `kvnode certs`: a CA for one cluster, and the certificates that it signs. The CA may also come from another tool.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{
+    ErrorKind, Write as _, {self},
+};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use flags::{CertsArgs, CertsCommand, Cluster};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
     PublicKeyData as _,
@@ -13,6 +14,7 @@ use rcgen::{
 use time::{Duration, OffsetDateTime};
 
 use crate::exit::{Exit, Failure, OrExit, say};
+use crate::flags::{CertsArgs, CertsCommand, Cluster};
 
 const CA_VALID: Duration = Duration::days(3650);
 /// For certificates of nodes and clients.

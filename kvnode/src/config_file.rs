@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use clap::builder::{OsStr, Resettable};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use flags::definition;
 use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Exit, Failure};
+use crate::flags::definition;
 
 /// The settings in a file. Without a file there are none.
 #[derive(Default, Debug)]
@@ -57,7 +57,7 @@ impl ConfigFile {
     /// Makes the value in the file, if there is one, the default of this flag.
     pub(crate) fn complete(&self, flag: Arg) -> Arg {
         match flag.get_long().and_then(|key| self.settings.get(key)) {
-            Some(setting) if !flags::is_overridden(&flag) => flag.required(false).default_values(&setting.values),
+            Some(setting) if !crate::flags::is_overridden(&flag) => flag.required(false).default_values(&setting.values),
             _ => flag,
         }
     }

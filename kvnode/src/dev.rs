@@ -5,14 +5,14 @@ use std::os::unix::fs::PermissionsExt;
 
 use address::Address;
 use data::RealDisk;
-use flags::{Cluster, DevArgs, Tuning};
+use node::first_entry;
 
 use crate::exit::{Exit, Failure, OrExit, say};
+use crate::flags::{Cluster, DevArgs, Tuning};
 use crate::init::{lock, read_identity, wanted};
 use crate::run::{Addresses, End, reachable, serve};
 use crate::settings::check_tuning;
 use crate::signals::{OnHangup, Signals};
-use crate::state::members::first_entry;
 
 const NAME: &str = "n1";
 

@@ -1,15 +1,19 @@
 //! `kvnode dump`: prints the contents of a data directory, offline and read-only, in the notation of the logs: `i7/t3` is entry 7 of term 3. If files
 //! are damaged, it prints all that is intact, then the errors, and exits with 65.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{
+    BufWriter, Write, {self},
+};
 
 use data::{Bad, BatchKind, Identity, IdentityError, RealDisk, Record, SnapshotState, inspect};
-use flags::DumpArgs;
 use raft::{EntryHeader, EntryKind, Index};
-use wire::image::{self, decode_record};
+use wire::image::{
+    decode_record, {self},
+};
 use wire::{ClusterLevel, Command, Condition, LeaseOp, LockOp, Member, MemberRole, NewLease, Op, Role, UserOp, decode_membership};
 
 use crate::exit::{Exit, Failure, OrExit};
+use crate::flags::DumpArgs;
 
 /// Longer keys are cut.
 const KEY_SHOWN_MAX: usize = 120;

@@ -11,23 +11,25 @@ use std::time::{Duration, Instant};
 
 use address::Address;
 use data::Identity;
-use flags::{FirstStartArgs, RunArgs};
 use mio::net::{TcpListener, TcpStream};
+use node::first_entry;
 use tls::Socket;
 use wire::limits::HELLO_BODY_LEN_MAX;
 use wire::{FrameBuffer, Hello, Invitation, Refused, RefusedReason};
 
 use crate::exit::{Exit, Failure, OrExit};
 use crate::first_admin;
+use crate::flags::{FirstStartArgs, RunArgs};
 use crate::init::{create_disk, description, joined, lock, new_disk_id, open_disk, read_identity, wanted, write};
 use crate::join::greet;
 use crate::loading::Loading;
 use crate::logging::Log;
-use crate::notify::{self, Watchdog};
+use crate::notify::{
+    Watchdog, {self},
+};
 use crate::run::listen;
 use crate::server::Certificates;
 use crate::signals::{OnHangup, Signals};
-use crate::state::members::first_entry;
 
 /// The pause between two questions to a member grows from the first to the second.
 const ASK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];

@@ -4,15 +4,15 @@
 use std::path::Path;
 
 use data::{Disk, Identity, IdentityError, InitError, InitialMember, LockError, LockGuard, RealDisk};
-use flags::{Cluster, InitArgs};
+use node::first_entry;
 use raft::{DiskId, NodeId};
 use wire::{Invitation, Member};
 
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::first_admin;
+use crate::flags::{Cluster, InitArgs};
 use crate::join::invitation;
 use crate::server::Certificates;
-use crate::state::members::first_entry;
 
 /// A file that exists in a data directory while `kvnode restore` writes to it. No node starts there, so the restore can always be repeated.
 pub(crate) const RESTORING: &str = "restoring";

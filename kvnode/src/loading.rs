@@ -3,7 +3,9 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{
+    ErrorKind, Read as _, Write as _, {self},
+};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
@@ -147,11 +149,11 @@ fn accept(listener: &TcpListener, count_max: usize) -> Vec<TcpStream> {
 
 #[cfg(test)]
 mod tests {
-    use flags::{CertsArgs, CertsCommand, Cluster};
     use wire::FrameBuffer;
     use wire::limits::HELLO_BODY_LEN_MAX;
 
     use super::*;
+    use crate::flags::{CertsArgs, CertsCommand, Cluster};
 
     /// Reads a disk until the client has finished.
     fn load_during(loading: Loading, client: impl FnOnce() + Send) {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use address::Address;
 use data::{Identity, InitError, InitialMember, LockGuard, RealDisk, Recovered};
-use flags::RecoverArgs;
+use node::Survivor;
+use node::limits::Bounds;
 use raft::{ClusterId, DiskId, EntryId, Index, NodeId};
 use text::Progress;
 use wire::LEVEL_MAX;
@@ -14,9 +15,8 @@ use wire::LEVEL_MAX;
 use crate::apply_trace::ApplyTrace;
 use crate::exit::{Exit, Failure, OrExit, say, warn};
 use crate::first_position;
+use crate::flags::RecoverArgs;
 use crate::init::{description, lock, open_disk, random_id};
-use crate::limits::Bounds;
-use crate::new_cluster::Survivor;
 use crate::run::{existing_identity, load_failure, open_failure};
 
 pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failure> {

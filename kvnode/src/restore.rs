@@ -1,20 +1,22 @@
 //! `kvnode restore`: makes an empty directory the first member of a new cluster, with the keys, users and leases of a backup. Offline.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _};
+use std::io::{
+    IsTerminal as _, {self},
+};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::time::Duration;
 
 use backup::Summary;
 use data::{Disk as _, LockGuard};
-use flags::RestoreArgs;
+use node::Survivor;
 use raft::NodeId;
 use text::Progress;
 
 use crate::exit::{Exit, Failure, OrExit, say, warn};
+use crate::flags::RestoreArgs;
 use crate::init::{RESTORING, create_disk, description, lock, open_disk};
-use crate::new_cluster::Survivor;
 use crate::recover::{found, next_steps, only_member};
 use crate::{first_admin, first_position};
 

@@ -7,17 +7,17 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use address::Address;
 use data::{Identity, OpenError, Options, Promised, SnapshotDamage, SnapshotFault, Store};
-use flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use node::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use raft::Incarnation;
 use wire::{DecodeError, LEVEL_MAX, SessionId};
 
 use crate::apply_trace::ApplyTrace;
 use crate::audit_log::AuditLog;
 use crate::exit::{Exit, Failure, OrExit};
+use crate::flags::{AddressArgs, LogBytes, RunArgs, Tuning};
 use crate::init::{lock, open_disk, read_identity};
 use crate::loading::Loading;
 use crate::logging::Log;
@@ -185,7 +185,7 @@ pub(crate) fn start(
         Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
     };
     let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes { bytes } else { data::limits::LOG_BYTES_DEFAULT };
-    let segments_for = Some(segments_for.min(disk.total_bytes().map_or(u64::MAX, |total| total / crate::limits::DISK_PARTS)));
+    let segments_for = Some(segments_for.min(disk.total_bytes().map_or(u64::MAX, |total| total / node::limits::DISK_PARTS)));
     let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
     let opened = Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;

@@ -1,10 +1,9 @@
-//! The event loop around the node: one thread, one poll. `crate::turn` has the order of a turn, `environment` its steps on sockets. The loop
+//! The event loop around the node: one thread, one poll. `node::turn` has the order of a turn, `environment` its steps on sockets. The loop
 //! blocks only in the poll and for the disk. Name lookups run on another thread.
 
 mod accepting; // new connections, and the limit of their number
 mod certificates; // TLS
 mod clients; // reading requests, closing slow clients
-pub mod clock; // time as ticks
 mod connection; // the state of one connection
 mod credentials; // how clients show who they are
 mod environment; // the steps of a turn
@@ -15,11 +14,9 @@ mod greeting_slots; // limits connections that have not greeted yet
 mod http; // `--listen-http`
 mod idle; // which connection to close when a listener is full
 pub(crate) mod limits; // bounds, with their reasons
-pub mod link; // one outgoing connection, without its socket
 mod links; // all outgoing connections, by peer
 mod listener; // accepting, even without file descriptors
 mod network; // all connections and their output
-pub(crate) mod peer_links; // the three outgoing connections to one peer
 mod rate_limited_log; // log lines about closed connections
 mod reporting; // what the node has noticed, in the log
 mod resolver; // name lookups
@@ -35,41 +32,43 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use crate::{Event, Node, NodeError};
 use address::Address;
-use data::StoreError;
-use mio::event::Event as Readiness;
-use mio::unix::SourceFd;
-use mio::{Events, Interest, Poll, Registry, Token};
-use nix::sys::signal::Signal;
-use raft::{ClusterId, NodeId};
-use wire::limits::WELCOME_BODY_LEN_MAX;
-use wire::{Hello, Kind, PeerFrame, Purpose, Refused, RefusedReason, SessionId};
-
-use crate::apply_trace::ApplyTrace;
-use crate::audit_log::AuditLog;
-use crate::exit::{Exit, Failure, OrExit};
-use crate::logging::Log;
-use crate::notify::{self, Watchdog};
-use crate::signals::{Request, Signals};
 pub(crate) use certificates::Certificates;
-use clock::Clock;
 use connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
+use data::StoreError;
 use error_limits::ErrorLimits;
 use greeting_slots::GreetingSlots;
 pub(crate) use http::response::Response;
 use idle::IdleConnections;
 use limits::{DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max};
-use link::{Disconnect, LinkTimeouts, PeerEvent};
 use links::{ConnectionAction, Destination, Links};
 pub(crate) use listener::Listener;
+use mio::event::Event as Readiness;
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Registry, Token};
 use network::{Network, client_id, key};
+use nix::sys::signal::Signal;
+use node::clock::Clock;
+use node::link::{Disconnect, LinkTimeouts, PeerEvent};
+use node::{Event, Node, NodeError};
+use raft::{ClusterId, NodeId};
 use rate_limited_log::RateLimitedLog;
 use resolver::Resolver;
 use seeds::Seeds;
 use slow_turns::SlowTurns;
 use stream::{Stream, StreamEnd};
+use wire::limits::WELCOME_BODY_LEN_MAX;
+use wire::{Hello, Kind, PeerFrame, Purpose, Refused, RefusedReason, SessionId};
 use work_queues::work_for;
+
+use crate::apply_trace::ApplyTrace;
+use crate::audit_log::AuditLog;
+use crate::exit::{Exit, Failure, OrExit};
+use crate::logging::Log;
+use crate::notify::{
+    Watchdog, {self},
+};
+use crate::signals::{Request, Signals};
 
 const CLIENT_LISTENER: Token = Token(0);
 const PEER_LISTENER: Token = Token(1);

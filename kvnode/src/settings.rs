@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use address::Address;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, FromArgMatches as _};
-use flags::{AddressArgs, FirstStartArgs, Tuning};
 
 use crate::config_file::{ConfigFile, assignment, example, settings};
 use crate::exit::{Exit, Failure, say};
+use crate::flags::{AddressArgs, FirstStartArgs, Tuning};
 use crate::init::{open_disk, read_identity};
 
 /// `kvnode config show`: a configuration file that has the same effect.

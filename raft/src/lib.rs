@@ -70,8 +70,7 @@ mod invariants; // checked after every step in tests
 mod state_hash; // compares nodes, for exhaustive tests
 
 pub use coverage::CoverageMarks;
-pub use entry::{ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError};
-pub use entry::{EntryKind, EntryMeta};
+pub use entry::{ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError, EntryKind, EntryMeta};
 pub use invariants::Facts;
 pub use limits::READS_MAX;
 pub use log::LogPositions;

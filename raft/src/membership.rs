@@ -98,8 +98,9 @@ impl Replaced {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn voters(count: u64) -> Membership {
         Membership::of_voters((1..=count).map(NodeId))

@@ -31,8 +31,8 @@ pub fn example(name: &str) -> PathBuf {
 /// A `kvnode` that supports one more level, as the next version will. It runs for seconds, so it is not optimised.
 pub fn kvnode_next() -> PathBuf {
     static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
-        let [kvnode, wire] = ["kvnode", "wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
-        build(&["--bin=kvnode-next", "--features=kvnode/next-level", &kvnode, &wire])
+        let [kvnode, node, wire] = ["kvnode", "node", "wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
+        build(&["--bin=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
     });
     DIRECTORY.join("kvnode-next")
 }

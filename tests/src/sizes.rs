@@ -96,8 +96,9 @@ impl Drop for Sampler {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn the_largest_observed_size_counts_and_stopped_nodes_are_skipped() {

@@ -90,8 +90,9 @@ pub fn check(calls: &[Call]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     fn put(version: u64, value: &str) -> Saw {
         Saw::Put { version, value: value.into() }

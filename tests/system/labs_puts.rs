@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clerk::{Clerk, ClerkError, Expect, Options};
-use tests::versions::{self, Call, Saw};
+use tests::versions::{
+    Call, Saw, {self},
+};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, Sampler, host, wait_until};
 

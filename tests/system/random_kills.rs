@@ -4,11 +4,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tests::ProcessState;
 use tests::client::{Client, Failed};
 use tests::load::{Load, Told};
 use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, host, wait_until};
+use tests::{Cluster, ProcessState, host, wait_until};
 
 const LENGTH_S: u64 = 12;
 /// The minimum number of faults for a valid run.

@@ -1,12 +1,11 @@
 //! `kvcli watch --into`: a directory of files is equal to the keys with a prefix, whenever the program was killed.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use clerk::{Op, Range};
 use nix::sys::signal::Signal;

@@ -13,8 +13,7 @@ use crate::lock::LockOp;
 pub use crate::member::{Announce, Member, MemberRole};
 use crate::reasons::RejectedReason;
 use crate::transaction::{Condition, KeyWrite, Transaction};
-use crate::user::Author;
-use crate::user::{TokenHash, UserOp};
+use crate::user::{Author, TokenHash, UserOp};
 
 /// Version of the encoding of commands and memberships: the first byte of each.
 pub const COMMAND_VERSION: u8 = 1;
@@ -313,12 +312,13 @@ fn versioned(bytes: &[u8]) -> Result<Reader<'_>, DecodeError> {
 
 #[cfg(test)]
 mod tests {
+    use raft::{DiskId, Incarnation, Start};
+
     use super::*;
     use crate::hex::hex;
     use crate::lease::LeaseId;
     use crate::limits::{COMMAND_LEN_MAX, FRAME_BODY_LEN_MAX};
     use crate::user::Role;
-    use raft::{DiskId, Incarnation, Start};
 
     const CALL: CallId = CallId {
         session: SessionId(0x0f0e_0d0c_0b0a_0908_0706_0504_0302_0100),

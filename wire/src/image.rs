@@ -364,12 +364,13 @@ impl<'a> Field<'a, &'a [u8]> for Key {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use raft::Incarnation;
+
     use super::*;
     use crate::client::WriteOutcome;
     use crate::command::MemberRole;
     use crate::hex::hex;
-    use proptest::prelude::*;
-    use raft::Incarnation;
 
     fn head() -> ImageHead {
         let member = |id: u64| Member { id: NodeId(id), name: format!("n{id}"), peer_addr: format!("h{id}:1"), role: MemberRole::Voter };

@@ -273,9 +273,10 @@ fn read_entries(bytes: &[u8], base: usize, prev: Index, prev_term: Term, leader_
 
 #[cfg(test)]
 mod tests {
+    use raft::{EntryKind, Incarnation};
+
     use super::*;
     use crate::hex::hex;
-    use raft::{EntryKind, Incarnation};
 
     const TOKEN: ReadToken = ReadToken { incarnation: Incarnation(0x8877_6655_4433_2211), round: 0x99 };
     const TOKEN_BYTES: &str = "1122334455667788 9900000000000000";

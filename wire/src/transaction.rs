@@ -123,7 +123,8 @@ impl<'a> Transaction<'a> {
 
     /// The level at which all of it exists.
     pub(crate) fn level(&self) -> u16 {
-        use {Condition::*, KeyWrite::*};
+        use Condition::*;
+        use KeyWrite::*;
         let checks = self.checks().map(|check| match check.condition {
             Absent | Value(_) | Version(_) | Present | UnchangedSince(_) => 1,
             Locked(_) => 2,

@@ -5,9 +5,8 @@
 
 use crate::history::Call;
 use crate::model::{Action, Event, Key, Prepared};
-use crate::order;
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
-use crate::{Judged, Refused};
+use crate::{Judged, Refused, order};
 
 /// The append of a value.
 #[derive(Clone, Copy)]

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::broken::{self, Broken};
+use crate::broken::{
+    Broken, {self},
+};
 use crate::explain::explain;
 use crate::history::History;
 use crate::model::{Action, Event, Key, Prepared};

@@ -20,7 +20,9 @@
 //! Bytes that are not UTF-8 stand in base 64 in the field of that name with `_b64` behind it. Fields that are not named here are ignored.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, Read, Write};
+use std::io::{
+    BufRead, Read, Write, {self},
+};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as STANDARD;

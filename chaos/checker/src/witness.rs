@@ -11,7 +11,9 @@ use crate::model::{Action, Event, Key, Model, Prepared};
 use crate::order;
 use crate::place::{Next, Placed, place};
 use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
-use crate::versions::{self, Ceiling, Known, Unplaced};
+use crate::versions::{
+    Ceiling, Known, Unplaced, {self},
+};
 
 pub(crate) enum Witness {
     Fits,

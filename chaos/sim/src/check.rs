@@ -6,14 +6,14 @@ mod promises; // messages between nodes, and replies to clients
 
 use std::collections::BTreeMap;
 
-use kvnode::ClientId;
+use logs::Logs;
+use node::ClientId;
+pub(crate) use promises::{Vote, is_kept, leads};
 use raft::{EntryId, Facts, HardState, Index, Membership, NodeId, Raft, Term};
 
 use crate::disk::{Process, WatchedDisk};
 use crate::failure::must;
 use crate::reached::Reached;
-use logs::Logs;
-pub(crate) use promises::{Vote, is_kept, leads};
 
 /// What has been seen so far, on all nodes, across restarts.
 #[derive(Default)]

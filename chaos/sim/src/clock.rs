@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvnode::clock::Clock as Ticks;
+use node::clock::Clock as Ticks;
 
 /// Monotonic time since the start of a process.
 #[derive(Debug)]

@@ -22,7 +22,7 @@ mod requests; // requests to a chosen node
 use std::collections::{BTreeMap, BTreeSet};
 
 use clerk::core::Timeouts;
-use kvnode::{ClientId, MaxLogBytes};
+use node::{ClientId, MaxLogBytes};
 use raft::{EntryId, Index, Term};
 use wire::command::{Op, SessionId};
 use wire::{NodeStatus, PeerFrame, Value};
@@ -35,7 +35,9 @@ pub use self::disks::DiskCopy;
 pub use self::requests::RequestId;
 use crate::disk::Process;
 use crate::event::{Death, Event};
-use crate::failure::{self, Broken};
+use crate::failure::{
+    Broken, {self},
+};
 use crate::network_plan::NetworkPlan;
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;

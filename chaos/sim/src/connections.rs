@@ -3,7 +3,7 @@
 
 use clerk::Reason;
 use clerk::core::ConnectionId;
-use kvnode::ClientId;
+use node::ClientId;
 use wire::client::Reply;
 use wire::hello::Hello;
 use wire::limits::FRAME_BODY_LEN_MAX;

@@ -9,7 +9,7 @@ use data::fake::Rot;
 use data::limits::BLOCK_LEN;
 use data::{FakeDisk, Options, Promised, Record, Store};
 use fastrand::Rng;
-use kvnode::PROTECTED_LEVEL;
+use node::PROTECTED_LEVEL;
 
 use crate::effects::Effect;
 use crate::event::Death;

@@ -14,7 +14,7 @@ use raft::{CoverageMarks, EntryId, HardState, Index, NodeId, Term};
 use crate::failure::must;
 
 /// A running node: the real one, on a simulated disk.
-pub(crate) type Process = kvnode::Node;
+pub(crate) type Process = node::Node;
 
 /// A disk whose writes are recorded; clones are handles on the same disk.
 #[derive(Clone, Debug)]
@@ -570,7 +570,7 @@ mod tests {
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(1), members };
         let mut disk = WatchedDisk::new();
-        data::init(&mut disk, &identity, &kvnode::first_entry(&[])).expect("an empty disk takes a node");
+        data::init(&mut disk, &identity, &node::first_entry(&[])).expect("an empty disk takes a node");
         let (mut store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("it is whole");
         disk.recovered(identity.node, &recovered);
         assert!(disk.take_holds_less(), "a crash may have taken anything");

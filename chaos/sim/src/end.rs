@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
 use clerk::{Ask, ClerkError, Range};
-use kvnode::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
+use node::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
 
 use crate::contents::shorten;

@@ -1,7 +1,7 @@
-//! The steps of a turn in the simulator. Their order is the server's own: `kvnode::turn`.
+//! The steps of a turn in the simulator. Their order is the server's own: `node::turn`.
 
-use kvnode::NodeError;
-use kvnode::turn::{Environment, finish_work, turn};
+use node::NodeError;
+use node::turn::{Environment, finish_work, turn};
 
 use crate::check::Checker;
 use crate::clock::Clock;

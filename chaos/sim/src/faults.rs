@@ -246,7 +246,7 @@ impl World {
         let identity = Identity { disk_id, ..host.identity.clone() };
         let mut disk = WatchedDisk::new();
         let created = if is_first_member {
-            data::init(&mut disk, &identity, &kvnode::first_entry(&identity.members))
+            data::init(&mut disk, &identity, &node::first_entry(&identity.members))
         } else {
             data::init_empty(&mut disk, &identity)
         };

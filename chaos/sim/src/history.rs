@@ -10,7 +10,6 @@ use wire::command::Command;
 use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
 use wire::{ClaimState, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, Op as Write, RejectedReason, Transaction};
 
-use crate::bank;
 use crate::clerk::Call;
 use crate::contents::{STROKE, as_read, shorten};
 use crate::effects::Effect;
@@ -20,10 +19,10 @@ use crate::identity::Identity;
 use crate::ledger::{Ledger, own_ttl_ms, timeless};
 use crate::operator::is_impossible;
 use crate::pages::{expected, first_difference};
-use crate::watches;
 use crate::words::{Named, ShowWritten, instead, tried};
 use crate::workload::LEASED;
 use crate::world::World;
+use crate::{bank, watches};
 
 /// The delay before the last write is repeated, if it has failed.
 const LAST_WRITE_AGAIN_US: u64 = 100_000;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use kvnode::{ClientId, Credentials};
+use node::{ClientId, Credentials};
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, KEYS_MAX, TTL_MS_MAX, VALUE_LEN_MAX};
 use wire::{

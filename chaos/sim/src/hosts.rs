@@ -1,7 +1,7 @@
 //! Starts, drives and kills the processes of the machines.
 
 use data::{FakeDisk, OpenError, Options, Store, StoreError};
-use kvnode::{Event as NodeEvent, ImageError, Node, NodeConfig, NodeError, TooOld};
+use node::{Event as NodeEvent, ImageError, Node, NodeConfig, NodeError, TooOld};
 use raft::Incarnation;
 use wire::RefusedReason;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use kvnode::State;
+use node::State;
 use raft::{ENTRY_HEADER_LEN, EntryHeader, EntryId, EntryKind, Index, NodeId};
 use wire::command::{ClusterLevel, Command, Op, decode_membership};
 use wire::limits::VALUE_LEN_MAX;

@@ -1,8 +1,8 @@
 //! The connections between nodes: three to each peer. The server's own `Link` decides on simulated time when to dial, to keep and to close
 //! each. Only its input is simulated: which peers answer, and when.
 
-use kvnode::PeerLinks;
-use kvnode::link::{Disconnect, LinkAction, PeerEvent};
+use node::PeerLinks;
+use node::link::{Disconnect, LinkAction, PeerEvent};
 use raft::{Incarnation, NodeId};
 use wire::hello::PeerHello;
 use wire::{Purpose, RefusedReason};

@@ -9,7 +9,7 @@
 
 use clerk::{Answer, ClerkError};
 use data::{FakeDisk, Identity, InitialMember, Recovered};
-use kvnode::Survivor;
+use node::Survivor;
 use raft::{ClusterId, DiskId, EntryId, Index};
 
 use crate::check::Checker;

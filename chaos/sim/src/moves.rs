@@ -1,8 +1,8 @@
 //! Machines that come back on other addresses. The nodes must find each other as long as one of them is where the others expect it. Otherwise the
 //! operator starts them with `--peer`.
 
-use kvnode::Node;
-use kvnode::limits::SEED_RETRY_US;
+use node::Node;
+use node::limits::SEED_RETRY_US;
 
 use crate::addresses::Address;
 use crate::effects::Effect;

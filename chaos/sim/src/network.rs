@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use fastrand::Rng;
-use kvnode::PeerLinks;
-use kvnode::link::LinkAction;
+use node::PeerLinks;
+use node::link::LinkAction;
 use wire::Purpose;
 
 use crate::addresses::Address;

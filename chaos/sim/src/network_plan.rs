@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use kvnode::LINK_OUTPUT_BYTES_MAX;
+use node::LINK_OUTPUT_BYTES_MAX;
 
 use crate::fault_kind::FaultKind;
 

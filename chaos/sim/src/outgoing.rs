@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use kvnode::{Applied, ClientId, Outbox, State};
+use node::{Applied, ClientId, Outbox, State};
 use raft::{Index, Message, NodeId, Term};
 use wire::Purpose;
 use wire::client::Reply;

@@ -9,14 +9,16 @@ use std::fmt;
 use std::time::Duration;
 
 use fastrand::Rng;
-use kvnode::link::LinkTimeouts;
-use kvnode::{Bounds, LINK_OUTPUT_BYTES_MAX, MaxLogBytes};
+use node::link::LinkTimeouts;
+use node::{Bounds, LINK_OUTPUT_BYTES_MAX, MaxLogBytes};
 
 use crate::fault::{Fault, Planned, Target};
 use crate::fault_kind::FaultKind;
 use crate::network_plan::{LinkQuality, NetworkPlan};
 use crate::profile::Profile;
-use crate::schedule::{self, Scope};
+use crate::schedule::{
+    Scope, {self},
+};
 use crate::stream::stream;
 use crate::workload::{Weights, Workload};
 

@@ -1,6 +1,6 @@
 //! Versions of the program. They differ only in the highest level that they support. An operator installs newer and older ones, node by node.
 
-use kvnode::TooOld;
+use node::TooOld;
 
 use crate::effects::Effect;
 use crate::event::{Death, Event};

@@ -1,6 +1,6 @@
 //! Checks replies to clients against the entries that the disks of all members would hold after a power cut.
 
-use kvnode::ClientId;
+use node::ClientId;
 use raft::{EntryId, NodeId};
 use wire::client::Reply;
 

@@ -1,6 +1,8 @@
 //! Runs a plan in slices of virtual time: between two slices the caller may inspect the run, print its state, or stop.
 
-use crate::failure::{self, Broken, Failure, FailureKind};
+use crate::failure::{
+    Broken, Failure, FailureKind, {self},
+};
 use crate::plan::Plan;
 use crate::recovery::bound_us;
 use crate::report::Report;

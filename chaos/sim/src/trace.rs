@@ -3,9 +3,10 @@
 //! Text is recorded only on request: a run that has failed is repeated with recording on, and gives the same events. Every run computes a
 //! digest of its events; if two runs of one seed differ in it, that is a failure of its own.
 
+use std::collections::VecDeque;
+
 use crate::disk::Process;
 use crate::seconds::Seconds;
-use std::collections::VecDeque;
 
 /// Which events are recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

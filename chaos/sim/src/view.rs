@@ -1,9 +1,10 @@
 //! The state of a node at one moment, short enough for a column.
 
-use crate::disk::Process;
 use std::fmt;
 
 use raft::{EntryId, Index, RoleName, Term};
+
+use crate::disk::Process;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeView {

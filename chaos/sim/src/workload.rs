@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, VecDeque};
 use clerk::core::Timeouts;
 use clerk::{Ask, Expect, Range};
 use fastrand::Rng;
-use kvnode::Bounds;
+use node::Bounds;
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{Condition, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedTransaction};
 
 use crate::addresses::Address;
-use crate::bank::{self, Account};
+use crate::bank::{
+    Account, {self},
+};
 use crate::contents::{COUNTER, long_len, word};
 
 /// The settings of a run's clients. Times in microseconds.

@@ -2,7 +2,9 @@
 //!
 //! Namespaces, interfaces, rules and mounts end with the processes in them. So processes are killed first, then files are restored.
 
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -17,7 +19,9 @@ use crate::cluster::{PID, lock};
 use crate::ending::{Ending, Failure};
 use crate::fault::effect::Effect;
 use crate::here;
-use crate::journal::{self, Journal, MARK, Undo};
+use crate::journal::{
+    Journal, MARK, Undo, {self},
+};
 
 /// How long a killed `chaos` may take to end: the kernel has to remove its interfaces.
 const LOCK_WAIT: Duration = Duration::from_secs(10);

@@ -1,6 +1,8 @@
 //! `chaos doctor`: checks what this host supports by trying it. Each test runs in its own process, which takes everything with it when it ends.
 
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -15,7 +17,9 @@ use crate::host::bridge::Bridge;
 use crate::host::processes::Processes;
 use crate::host::programs;
 use crate::host::tun::Tun;
-use crate::host::world::{self, NetNs, Rights};
+use crate::host::world::{
+    NetNs, Rights, {self},
+};
 
 /// A facility to test.
 struct Probe {

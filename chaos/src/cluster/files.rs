@@ -3,7 +3,9 @@
 //! Damage that a node has accepted cannot be undone: restoring old bytes under a log that has grown since would be a second, worse fault.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

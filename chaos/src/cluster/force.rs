@@ -12,7 +12,9 @@ use super::record::{Event, Line};
 use super::{Cluster, Node};
 use crate::ending::{Ending, Failure};
 use crate::fault::effect::Effect;
-use crate::fault::shape::{self, Shape};
+use crate::fault::shape::{
+    Shape, {self},
+};
 use crate::fault::target::Target;
 use crate::fault::{Fault, LinkFault, ProcessFault};
 use crate::host::link::Policy;

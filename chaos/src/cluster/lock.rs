@@ -1,11 +1,10 @@
 //! The lock on a cluster's directory. The kernel releases it when its owner ends, in whatever way.
 
 use std::fs::{File, OpenOptions};
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};

@@ -4,7 +4,9 @@
 //! This works in whatever way this process ends, and also for grandchildren and stopped processes, which a parent-death signal would not
 //! reach. From outside they are ordinary processes with ordinary pids.
 
-use std::io::{self, Read as _};
+use std::io::{
+    Read as _, {self},
+};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Sender, channel};

@@ -4,7 +4,9 @@
 //! hundred message types for a dozen lines that every administrator can read, and iptables has no stable interface but its command.
 
 use std::ffi::OsStr;
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 

@@ -1,7 +1,9 @@
 //! A network interface whose other end is a descriptor: packets that the host sends are read from it, packets written to it reach the host.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{
+    Read as _, Write as _, {self},
+};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 

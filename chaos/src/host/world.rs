@@ -1,9 +1,8 @@
 //! The namespaces of a run and of its hosts.
 
 use std::fs::File;
-use std::io;
 use std::net::Ipv4Addr;
-use std::thread;
+use std::{io, thread};
 
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};

@@ -10,7 +10,9 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader};
+use std::io::{
+    BufRead as _, BufReader, {self},
+};
 use std::path::Path;
 
 use checker::{Name, Op, Outcome};

@@ -8,7 +8,9 @@ mod watcher; // a client that watches keys
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{
+    Receiver, Sender, {self},
+};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 

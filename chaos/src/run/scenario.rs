@@ -6,7 +6,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::args::RunArgs;
-use super::plan::{self, Step};
+use super::plan::{
+    Step, {self},
+};
 use super::workload::Workload;
 use crate::cluster::best_backend;
 use crate::ending::{Ending, Failure};

@@ -9,7 +9,9 @@ use serde::Serialize;
 
 use super::findings::Findings;
 use super::history_stats::HistoryStats;
-use super::plan::{self, Step};
+use super::plan::{
+    Step, {self},
+};
 use super::scenario::Scenario;
 use super::workload::Workload;
 use crate::ending::Ending;

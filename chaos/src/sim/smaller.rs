@@ -1,6 +1,8 @@
 //! `--shrink`: finds a smaller run with the same failure.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{
+    IsTerminal, Write, {self},
+};
 
 use crate::ending::Failure;
 use crate::interrupt::Interrupt;

@@ -337,8 +337,9 @@ impl Upkeep {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use wire::{Change, ChangeKind, Written};
+
+    use super::*;
 
     const TTL_US: u64 = 3_000_000;
     /// A claim lasts for so long at its client.

@@ -1,7 +1,8 @@
 //! One call in flight, and its attempts.
 
-use raft::Index;
 use std::collections::{BTreeMap, BTreeSet};
+
+use raft::Index;
 
 use super::ids::RequestId;
 use super::servers::ServerId;

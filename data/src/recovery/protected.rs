@@ -26,7 +26,9 @@ use crate::salt::Salt;
 use crate::segment::{HeaderError, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
 use crate::segment_name::{LOG_DIR, SegmentName};
 use crate::snapshot::{SNAPSHOT_DIR, snapshot_path};
-use crate::snapshots::{self, DAMAGED, SnapshotFiles, Snapshots, open_error};
+use crate::snapshots::{
+    DAMAGED, SnapshotFiles, Snapshots, open_error, {self},
+};
 use crate::spare::Spare;
 use crate::store::{Notice, Repairs};
 

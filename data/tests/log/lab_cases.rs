@@ -7,9 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use data::{SnapshotDecoder, SnapshotMeta, Store, init, snapshot_path};
 use raft::{EntryId, Index, Term};
 
-use crate::snapshots::{content, id, loaded, take, transfer};
-
 use crate::common::{Content, FIRST_SEGMENT, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, vote};
+use crate::snapshots::{content, id, loaded, take, transfer};
 
 /// T-60, PeerStorageTerm: every entry of the log gives its term, the base gives its own, and below it there is nothing.
 #[test]

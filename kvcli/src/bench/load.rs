@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use super::meter::{Meter, Report};
-use super::{BenchArgs, BenchOp};
 use clerk::ask::Ask;
 use clerk::core::{Answer, CallNumber, Core};
 use clerk::error::ClerkError;
@@ -11,6 +9,9 @@ use clerk::namespace::Namespace;
 use clerk::token::Token;
 use clerk::transport::{Finished, Transport, micros};
 use wire::{Condition, KeyWrite, Op, OwnedTransaction, WriteOutcome, Written};
+
+use super::meter::{Meter, Report};
+use super::{BenchArgs, BenchOp};
 
 /// The prefix of all keys.
 pub(super) const KEYS: &str = "bench/";

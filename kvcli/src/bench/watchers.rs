@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::{
+    JoinHandle, {self},
+};
 use std::time::Duration;
 
 use clerk::core::Core;
 use clerk::error::{ClerkError, local};
 use clerk::transport::{Finished, Transport};
-use clerk::{Follow, Namespace, Range, Update, WatchOptions};
-use clerk::{Options, new_core};
+use clerk::{Follow, Namespace, Options, Range, Update, WatchOptions, new_core};
 
 /// The end of a bench is noticed within this time.
 const TURN: Duration = Duration::from_millis(10);

@@ -1,6 +1,8 @@
 //! What the steps of the demo share: the nodes, their status, the terminal, and the signals.
 
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,8 @@
 //! The directory of a demo: a temporary one, locked while the demo runs, or one that the user keeps.
 
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::io;
 use std::path::{Path, PathBuf};
 

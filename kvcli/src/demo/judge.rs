@@ -94,8 +94,9 @@ fn parse(bytes: &[u8]) -> Option<(usize, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use Outcome::{Done, NotDone, Unknown};
+
+    use super::*;
 
     #[test]
     fn all_acknowledged_appends_once_and_in_order_are_correct() {

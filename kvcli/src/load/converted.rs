@@ -1,14 +1,18 @@
 //! Other formats, converted to the lines that `load` reads. So errors, progress and resuming are the same for all.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read};
+use std::io::{
+    ErrorKind, Read, {self},
+};
 use std::iter;
 
 use wire::image::Record;
 
 use super::redis::Strings;
 use crate::line_reader::UNTERMINATED;
-use crate::lines::{self, Pair};
+use crate::lines::{
+    Pair, {self},
+};
 
 /// Reads as one line per record. An error of the kind `InvalidData` means that the input does not have the format.
 pub(super) struct Converted {

@@ -1,6 +1,8 @@
 //! The JSON documents that etcd and Consul export. Each is read and checked as a whole, before the first write.
 
-use std::io::{self, BufReader, Read};
+use std::io::{
+    BufReader, Read, {self},
+};
 
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};

@@ -1,7 +1,9 @@
 //! Recognises the format of an input by its beginning, before the first write. Formats with an end marker are verified to their end.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Cursor, Read, Seek as _, SeekFrom};
+use std::io::{
+    BufRead as _, BufReader, Cursor, Read, Seek as _, SeekFrom, {self},
+};
 
 use super::converted::{Converted, invalid};
 use super::{LoadArgs, exports};

@@ -1,6 +1,8 @@
 //! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are not printable have escapes as in C.
 
-use std::io::{self, BufRead, Bytes, ErrorKind};
+use std::io::{
+    BufRead, Bytes, ErrorKind, {self},
+};
 
 use crate::line_reader::UNTERMINATED;
 

@@ -11,7 +11,9 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use text::words;
 
-use crate::cli::{self, PLAIN};
+use crate::cli::{
+    PLAIN, {self},
+};
 
 /// Keys offered at once.
 const KEYS_MAX: usize = 100;

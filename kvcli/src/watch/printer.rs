@@ -1,6 +1,8 @@
 //! Prints events, each as soon as it comes.
 
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 
 use nix::errno::Errno;
 use nix::unistd::write;
@@ -10,8 +12,7 @@ use super::signals::Signals;
 use crate::cli::Mode;
 use crate::escape::escape;
 use crate::failure::Failure;
-use crate::json;
-use crate::output;
+use crate::{json, output};
 
 /// A pipe that is writable takes this many bytes without blocking.
 const CHUNK_LEN: usize = 4096;

@@ -1,6 +1,8 @@
 //! The events that end a watch: signals, and a closed output pipe. Every wait of a watch ends then, so that it can say where to resume.
 
-use std::io::{self, ErrorKind};
+use std::io::{
+    ErrorKind, {self},
+};
 use std::os::fd::AsFd;
 use std::time::Duration;
 

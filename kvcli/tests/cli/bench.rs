@@ -3,8 +3,7 @@
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use wire::BusyReason;
-use wire::Reply;
+use wire::{BusyReason, Reply};
 
 use crate::fake::{Fake, Manner};
 use crate::program::{Ran, command_at, run, run_at};

@@ -1,12 +1,11 @@
 //! One node: its addresses, its files, and its process while it runs.
 
-use std::fmt;
 use std::fs::OpenOptions;
-use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use nix::sys::signal::Signal;
 

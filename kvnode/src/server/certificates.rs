@@ -3,7 +3,6 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use flags::TlsArgs;
 use mio::Token;
 use mio::net::TcpStream;
 use raft::NodeId;
@@ -12,6 +11,7 @@ use tls::{FileError, Files, Refusal, Socket, Versions};
 use super::connection::{CloseReason, ConnectionKey};
 use super::{CLIENT_LISTENER, HTTP_LISTENER, Server};
 use crate::exit::{Exit, Failure};
+use crate::flags::TlsArgs;
 use crate::notify;
 use crate::settings::matches_any;
 

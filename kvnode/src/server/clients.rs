@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use node::shares::{Account, REQUEST_WORK, Resource};
 use wire::limits::READ_BUFFER_LEN;
 use wire::{RejectedReason, Reply, RequestError};
 
@@ -16,7 +17,6 @@ use super::limits::{
 };
 use super::network::client_id;
 use super::stream::StreamEnd;
-use crate::requests::shares::{Account, REQUEST_WORK, Resource};
 
 impl Server {
     /// Reads requests of a client, within its limits.

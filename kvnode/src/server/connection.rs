@@ -5,6 +5,8 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use node::link::Disconnect;
+use node::shares::{Account, Hold, Resource};
 use raft::NodeId;
 use slotmap::new_key_type;
 use tls::Refusal;
@@ -13,9 +15,7 @@ use wire::{DecodeError, Frame, FrameBuffer, FrameError, Purpose, Refused, Refuse
 use super::greeting_slots::GreetingSlot;
 use super::http::exchange::Exchange;
 use super::limits::{CLIENT_IN_FLIGHT_MAX, CLIENT_OUTPUT_BYTES_MAX, TURN_CONNECTION_BYTES_MAX};
-use super::link::Disconnect;
 use super::stream::{Output, Stream, StreamEnd};
-use crate::requests::shares::{Account, Hold, Resource};
 
 new_key_type! {
     /// Keys are never reused, so that a late event or reply cannot reach another connection.

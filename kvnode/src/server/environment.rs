@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use mio::Events;
 use nix::sys::signal::Signal;
+use node::turn::{Environment, finish_work, turn};
+use node::{Node, NodeError};
 
 use super::Server;
 use super::connection::ListenerKind;
 use super::limits::{GAP_PASSES_MAX, POLL_AGAIN_AFTER};
 use super::slow_turns::{Step, Turn};
 use crate::exit::Failure;
-use crate::turn::{Environment, finish_work, turn};
-use crate::{Node, NodeError};
 
 impl Server {
     /// Waits for events, then runs one turn. Returns the signal that stops the node, if there was one.

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use mio::Events;
 use nix::poll::{PollFd, PollFlags, ppoll};
+use node::limits::GATHER_US_MAX;
 
 use super::Server;
 use super::connection::ListenerKind;
 use crate::exit::Failure;
-use crate::limits::GATHER_US_MAX;
 
 impl Server {
     /// Reads requests while writes keep arriving. If the batch is then smaller than the last one, waits for more: for half the time of the last sync at most.

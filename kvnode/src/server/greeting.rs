@@ -8,14 +8,13 @@ use raft::NodeId;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{Hello, PeerHello, Purpose, Refused, RefusedReason};
 
-use super::HTTP_LISTENER;
-use super::Server;
 use super::connection::{Client, CloseReason, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
 use super::http::response::Response;
 use super::limits::{REFUSAL_REPEATED, REFUSALS_MAX};
 use super::listener::enable_keepalive;
 use super::network::client_id;
 use super::stream::StreamEnd;
+use super::{HTTP_LISTENER, Server};
 
 fn refuse(reason: RefusedReason, message: String) -> CloseReason {
     CloseReason::Refuse(Refused { reason, message })

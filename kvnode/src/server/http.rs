@@ -16,19 +16,19 @@ mod tests;
 
 use std::time::Instant;
 
+use body::Framing;
+use exchange::{Exchange, HttpRequestKind};
+use head::Head;
+use node::shares::{REQUEST_WORK, Resource};
 use raft::Index;
+use refusal::unavailable;
+use response::Response;
 use wire::{AccessToken, CallId, Refused, RefusedReason, SessionId};
 
 use super::Server;
 use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ReadStatus, TokenCheck};
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
-use crate::requests::shares::{REQUEST_WORK, Resource};
-use body::Framing;
-use exchange::{Exchange, HttpRequestKind};
-use head::Head;
-use refusal::unavailable;
-use response::Response;
 
 /// The work of `/metrics`.
 const SCRAPE_WORK: usize = 256 * REQUEST_WORK;

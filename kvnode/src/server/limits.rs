@@ -88,10 +88,6 @@ pub(crate) const HTTP_WATCH_RETRY_MAX: Duration = Duration::from_secs(1);
 /// How long a watch over HTTP is silent. Then it sends a line, which finds clients that have disconnected.
 pub(crate) const HTTP_WATCH_MS: u32 = 15_000;
 
-/// Unsent bytes on a link to a peer. Above it messages are dropped, which raft tolerates. Larger than the appends that raft has in flight to one
-/// follower, so it is reached only when the peer has stopped reading.
-pub const LINK_OUTPUT_BYTES_MAX: usize = 16 << 20;
-
 /// Capacity that an output buffer keeps once it is empty.
 pub(crate) const OUTPUT_KEPT_LEN: usize = 256 << 10;
 
@@ -112,9 +108,6 @@ pub(crate) const KEEPALIVE_EVERY_S: u32 = 10;
 
 /// The kernel drops a connection whose data or probes are not acknowledged for this long.
 pub(crate) const UNACKNOWLEDGED_MS_MAX: u32 = 120_000;
-
-/// No link may be silent for more than this many election timeouts, however slow it is.
-pub(crate) const SILENT_ELECTIONS_MAX: u32 = 10;
 
 /// An accepted connection of a peer is closed after this silence, or after twice the longest timeout of a link if that is longer.
 pub(crate) const PEER_SILENT_MIN: Duration = Duration::from_secs(10);
@@ -173,12 +166,6 @@ pub(crate) const SOURCES_MAX: usize = 1024;
 
 /// Refusals remembered. A client that provokes ever new ones is limited only by the rate of log lines.
 pub(crate) const REFUSALS_MAX: usize = 1024;
-
-/// First pause before a link is dialled again. It doubles up to one election timeout.
-pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);
-
-/// Pause after a refusal, which will hardly change within milliseconds.
-pub(crate) const REDIAL_REFUSED: Duration = Duration::from_secs(1);
 
 /// Time for the last replies to be sent when the node stops.
 pub(crate) const STOP_FLUSH_MAX: Duration = Duration::from_millis(500);

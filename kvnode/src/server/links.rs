@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use address::Address;
+use node::limits::SILENT_ELECTIONS_MAX;
+use node::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent, PeerLinks};
 use raft::{Incarnation, NodeId};
 use wire::Purpose;
 
 use super::connection::{CloseReason, ConnectionKey};
-use super::limits::{PEER_SILENT_MIN, SILENT_ELECTIONS_MAX};
-use super::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent};
-use super::peer_links::PeerLinks;
+use super::limits::PEER_SILENT_MIN;
 
 /// A peer that has never answered is reported after this time, or after twice the election timeout if that is longer.
 const FIRST_GREETING_MIN: Duration = Duration::from_secs(2);

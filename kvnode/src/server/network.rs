@@ -6,27 +6,25 @@ use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::limits::QUEUE_CAPACITY_KEPT;
-use crate::{Applied, AuditRecord, ClientId, Outbox, State};
 use mio::{Interest, Registry, Token};
+use node::limits::{LINK_OUTPUT_BYTES_MAX, QUEUE_CAPACITY_KEPT};
+use node::link::PeerLinks;
+use node::shares::{Account, Resource};
+use node::{Applied, AuditRecord, ClientId, Outbox, State};
 use raft::{Message, NodeId};
 use slotmap::{Key, KeyData, SlotMap};
 use wire::limits::READ_BUFFER_LEN;
 use wire::{PeerFrame, Purpose, Reply};
 
-use crate::apply_trace::ApplyTrace;
-use crate::audit_log::AuditLog;
-use crate::requests::shares::{Account, Resource};
-
 use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, TokenCheck};
 use super::http::exchange::Exchange;
 use super::limits::{
-    CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, LINK_OUTPUT_BYTES_MAX, clients_input_bytes_max, clients_output_bytes_max,
-    unauthenticated_bytes,
+    CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, clients_input_bytes_max, clients_output_bytes_max, unauthenticated_bytes,
 };
-use super::peer_links::PeerLinks;
 use super::stream::Output;
 use super::work_queues::{WorkQueues, work_for};
+use crate::apply_trace::ApplyTrace;
+use crate::audit_log::AuditLog;
 
 pub(crate) struct Network {
     registry: Registry,

@@ -1,11 +1,12 @@
 //! What the node has noticed, in words for an operator: log lines, and the status line of systemd.
 
 use data::Notice;
+use node::Event;
 use raft::RoleName;
 use wire::PeerHello;
 
 use super::Server;
-use crate::{Event, notify};
+use crate::notify;
 
 impl Server {
     pub(super) fn log_events(&mut self, events: &[Event]) {

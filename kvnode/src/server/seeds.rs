@@ -7,11 +7,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use address::Address;
+use node::limits::SEED_RETRY_US;
 use wire::{Hello, PeerHello, Refused, RefusedReason};
 
 use crate::exit::{Exit, Failure, OrExit};
 use crate::join::greet;
-use crate::limits::SEED_RETRY_US;
 
 #[derive(Default)]
 pub(super) struct Seeds {

@@ -1,6 +1,8 @@
 //! A socket with its input and output buffers.
 
-use std::io::{self, Read, Write};
+use std::io::{
+    Read, Write, {self},
+};
 use std::time::Instant;
 
 use mio::net::TcpStream;

@@ -5,13 +5,13 @@ use std::net::TcpStream;
 
 use address::Address;
 use data::RealDisk;
-use flags::{Cluster, LogBytes, LogFormat, Tuning};
+use node::first_entry;
 use wire::limits::HELLO_BODY_LEN_MAX;
 
 use super::*;
+use crate::flags::{Cluster, LogBytes, LogFormat, Tuning};
 use crate::init::wanted;
 use crate::run::{Addresses, Started, start};
-use crate::state::members::first_entry;
 
 /// A running node, the only member of its cluster.
 pub(super) fn server(dir: &std::path::Path) -> Box<Server> {

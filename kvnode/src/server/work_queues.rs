@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::limits::QUEUE_CAPACITY_KEPT;
+use node::limits::QUEUE_CAPACITY_KEPT;
 
 use super::connection::{CloseReason, ConnectionKey};
 

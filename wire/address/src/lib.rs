@@ -13,13 +13,11 @@
 
 mod member;
 
-pub use member::{parse_member, parse_name};
-
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
+use std::{fmt, io};
 
+pub use member::{parse_member, parse_name};
 use wire::limits::ADDRESS_LEN_MAX;
 
 /// Where a socket listens or is reached.

@@ -1,6 +1,8 @@
 //! Shows the progress of a long command on a terminal.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{
+    IsTerminal as _, Write as _, {self},
+};
 use std::time::{Duration, Instant};
 
 /// Interval of progress messages.

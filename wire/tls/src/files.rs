@@ -15,7 +15,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection, SupportedProtocolVersion};
 
-use crate::pem::{self, FileError, Trust};
+use crate::pem::{
+    FileError, Trust, {self},
+};
 use crate::refusal::Refusal;
 use crate::socket::{Socket, server_name};
 

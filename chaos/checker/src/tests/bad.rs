@@ -6,7 +6,9 @@ use super::make::{Execution, Shape, Workload, found, key, make};
 use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
 use crate::search::{Search, search};
-use crate::verdict::Anomaly::{self, *};
+use crate::verdict::Anomaly::{
+    *, {self},
+};
 use crate::witness::{Witness, witness};
 use crate::{Limits, OPS_MAX, Verdict, check};
 

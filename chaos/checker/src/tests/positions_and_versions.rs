@@ -5,7 +5,9 @@ use fastrand::Rng;
 use super::good::executions;
 use crate::history::{Answer, Call, History, Op};
 use crate::model::Prepared;
-use crate::verdict::Anomaly::{self, *};
+use crate::verdict::Anomaly::{
+    *, {self},
+};
 use crate::verdict::show_against;
 use crate::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};

@@ -1,6 +1,6 @@
 //! Checks the promises of nodes to each other and to clients against the data that would survive a power cut.
 
-use kvnode::ClientId;
+use node::ClientId;
 use raft::{AppendOutcome, EntryId, HardState, Index, Message, NodeId, Term};
 use wire::client::{Reply, Request, Scan};
 

@@ -1,6 +1,8 @@
 //! Faults in words, for people.
 
-use std::fmt::{self, Display, Formatter};
+use std::fmt::{
+    Display, Formatter, {self},
+};
 
 use super::{Cut, Fault, Moment, Target};
 

@@ -7,13 +7,13 @@ use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
 use mio::Events;
+use node::Outbox;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use tempfile::TempDir;
 use wire::Reply;
 
-use crate::Outbox;
 use crate::server::connection::{Connection, ConnectionState, ListenerKind};
 use crate::server::limits::{CLIENT_REQUEST_MAX, GREETING_MAX, HTTP_ANSWER_MAX, HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, HTTP_HEADERS_MAX};
 use crate::server::network::client_id;
@@ -30,7 +30,7 @@ impl Host {
     fn start() -> Host {
         let dir = tempfile::tempdir().unwrap();
         let mut host = Host { server: *turns::server(dir.path()), events: Events::with_capacity(100), _dir: dir };
-        while host.server.node.state().level.level < wire::LEVEL_MAX {
+        while host.server.node.state().level().level < wire::LEVEL_MAX {
             host.turn();
         }
         host

@@ -1,0 +1,212 @@
+//! What a node has done since its start, for `status` and the metrics. Counting is an addition of integers; somebody who asks pays for the rest.
+
+use hdrhistogram::Histogram;
+use raft::{ElectionReason, Term};
+use wire::{BusyReason, Reply};
+
+use crate::requests::request_id::{RequestId, RequestKind};
+
+pub struct Counters {
+    pub(crate) started_us: u64,
+    pub(crate) peer_messages_received: u64,
+    pub(crate) peer_bytes: u64,
+    /// The latest syncs, and those before them.
+    sync_us: Histogram<u32>,
+    older_sync_us: Histogram<u32>,
+    syncs_since_us: u64,
+    pub(crate) syncs: Buckets,
+    /// The total duration of all syncs.
+    pub syncs_us: u64,
+    /// Entries in each save.
+    pub(crate) batches: Buckets,
+    /// Answered requests, by `RequestKind` and `Outcome`.
+    pub(crate) requests: [[u64; Outcome::ALL.len()]; RequestKind::ALL.len()],
+    /// Microseconds from a request to its reply, by `RequestKind`.
+    pub(crate) latencies: [Buckets; RequestKind::ALL.len()],
+    /// How often this node has asked for votes, by `ElectionReason`.
+    pub(crate) elections: [u64; 3],
+    /// The last for which it has asked.
+    pub(crate) last_election: Option<Election>,
+    /// The last that it has won.
+    pub(crate) last_won: Option<Election>,
+    /// How often it has got a new leader, which may be itself.
+    pub(crate) leader_changes: u64,
+    pub(crate) snapshots_taken: u64,
+    pub(crate) snapshots_received: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Election {
+    pub(crate) term: Term,
+    pub(crate) reason: ElectionReason,
+    pub(crate) at_us: u64,
+}
+
+/// The 99th percentile is that of the syncs of so much time at least, and of twice as much at most.
+const SYNCS_COUNTED_US: u64 = 300_000_000;
+
+impl Counters {
+    pub(crate) fn new(now_us: u64) -> Counters {
+        // Two significant digits up to a minute need some 6 KiB.
+        let sync_us = Histogram::new_with_bounds(1, 60_000_000, 2).expect("the bounds are constants");
+        Counters {
+            started_us: now_us,
+            peer_messages_received: 0,
+            peer_bytes: 0,
+            older_sync_us: sync_us.clone(),
+            sync_us,
+            syncs_since_us: now_us,
+            syncs: Buckets::default(),
+            syncs_us: 0,
+            batches: Buckets::default(),
+            requests: Default::default(),
+            latencies: Default::default(),
+            elections: [0; 3],
+            last_election: None,
+            last_won: None,
+            leader_changes: 0,
+            snapshots_taken: 0,
+            snapshots_received: 0,
+        }
+    }
+
+    pub(crate) fn synced(&mut self, sync_us: u64, now_us: u64) {
+        if self.syncs_since_us + SYNCS_COUNTED_US <= now_us {
+            std::mem::swap(&mut self.sync_us, &mut self.older_sync_us);
+            self.sync_us.reset();
+            self.syncs_since_us = now_us;
+        }
+        self.sync_us.saturating_record(sync_us);
+        self.syncs.add(sync_us);
+    }
+
+    /// One of a hundred syncs of the last minutes has taken so many microseconds, or more.
+    pub(crate) fn sync_us_p99(&self) -> u64 {
+        self.sync_us.value_at_quantile(0.99).max(self.older_sync_us.value_at_quantile(0.99))
+    }
+
+    pub(crate) fn replied(&mut self, request: &RequestId, reply: &Reply, now_us: u64) {
+        let kind = request.kind as usize;
+        self.requests[kind][Outcome::of(reply) as usize] += 1;
+        self.latencies[kind].add(now_us.saturating_sub(request.received_us));
+    }
+}
+
+/// A histogram of integers. The bounds of its buckets are the powers of two, so the place of a number needs no search.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Buckets {
+    counts: [u64; BUCKETS_LEN],
+    sum: u64,
+}
+
+/// The last bucket has everything above 2^25: half a minute, in microseconds.
+const BUCKETS_LEN: usize = 27;
+
+impl Buckets {
+    pub(crate) fn add(&mut self, number: u64) {
+        let bits = (u64::BITS - number.saturating_sub(1).leading_zeros()) as usize;
+        self.counts[bits.min(BUCKETS_LEN - 1)] += 1;
+        self.sum += number;
+    }
+
+    pub(crate) fn sum(&self) -> u64 {
+        self.sum
+    }
+
+    /// The upper bound of each bucket, included, and its count. The last has no bound.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<u64>, u64)> {
+        self.counts.iter().enumerate().map(|(bits, count)| ((bits < BUCKETS_LEN - 1).then(|| 1 << bits), *count))
+    }
+}
+
+/// What a reply means to its client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Outcome {
+    /// The request was carried out. Its result may be *no*, for example: no such key.
+    Done,
+    NotLeader,
+    /// Too many requests at once.
+    Busy,
+    /// Writes are refused: `--max-data-bytes`.
+    MemoryFull,
+    DiskFull,
+    LogFull,
+    /// Not carried out for another reason. The client may repeat it.
+    NotDone,
+    /// A write that may have happened.
+    Unknown,
+    /// Repeating it is useless.
+    Rejected,
+}
+
+impl Outcome {
+    pub(crate) const ALL: [(Outcome, &str); 9] = [
+        (Outcome::Done, "done"),
+        (Outcome::NotLeader, "not_leader"),
+        (Outcome::Busy, "busy"),
+        (Outcome::MemoryFull, "memory_full"),
+        (Outcome::DiskFull, "disk_full"),
+        (Outcome::LogFull, "log_full"),
+        (Outcome::NotDone, "not_done"),
+        (Outcome::Unknown, "unknown"),
+        (Outcome::Rejected, "rejected"),
+    ];
+
+    fn of(reply: &Reply) -> Outcome {
+        match reply {
+            Reply::NotLeader { .. } => Outcome::NotLeader,
+            Reply::Busy { reason: BusyReason::Full } => Outcome::MemoryFull,
+            Reply::Busy { reason: BusyReason::NoSpace } => Outcome::DiskFull,
+            Reply::Busy { reason: BusyReason::Log } => Outcome::LogFull,
+            Reply::Busy { .. } => Outcome::Busy,
+            Reply::Forming { .. }
+            | Reply::Replaced
+            | Reply::SessionExpired
+            | Reply::Unavailable { .. }
+            | Reply::ScanLost
+            | Reply::PositionGone { .. } => Outcome::NotDone,
+            Reply::LeadershipLost => Outcome::Unknown,
+            Reply::Rejected { .. } | Reply::Refused { .. } => Outcome::Rejected,
+            Reply::Written(_)
+            | Reply::Value { .. }
+            | Reply::StaleValue { .. }
+            | Reply::Status(_)
+            | Reply::Members { .. }
+            | Reply::Page(_)
+            | Reply::Backup(_)
+            | Reply::Changed { .. }
+            | Reply::Transferred { .. }
+            | Reply::Changes { .. }
+            | Reply::Leases { .. }
+            | Reply::Caller { .. }
+            | Reply::Claim { .. }
+            | Reply::Locks { .. }
+            | Reply::Users { .. } => Outcome::Done,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_is_counted_in_the_first_bucket_whose_bound_it_does_not_exceed() {
+        for (number, bound) in
+            [(0, Some(1)), (1, Some(1)), (2, Some(2)), (3, Some(4)), (4, Some(4)), (5, Some(8)), (1 << 25, Some(1 << 25))]
+                .into_iter()
+                .chain([((1 << 25) + 1, None), (u64::MAX, None)])
+        {
+            let mut buckets = Buckets::default();
+            buckets.add(number);
+            assert_eq!(buckets.iter().find(|(_, count)| *count > 0), Some((bound, 1)), "{number}");
+            assert_eq!(buckets.sum(), number);
+        }
+    }
+
+    #[test]
+    fn kinds_and_outcomes_are_listed_at_their_places() {
+        assert!(RequestKind::ALL.iter().enumerate().all(|(place, (kind, _))| *kind as usize == place));
+        assert!(Outcome::ALL.iter().enumerate().all(|(place, (outcome, _))| *outcome as usize == place));
+    }
+}

@@ -1,0 +1,441 @@
+//! One outgoing connection to a peer: when to dial, to ping and to time out. It has no socket and no clock: the caller passes `now` and carries out
+//! the returned actions.
+
+use std::ops::{Index, IndexMut};
+use std::time::{Duration, Instant};
+
+use raft::{Incarnation, NodeId};
+use wire::Purpose;
+
+use crate::limits::{REDIAL_MIN, REDIAL_REFUSED, SILENT_ELECTIONS_MAX};
+use crate::node::Node;
+
+#[derive(Clone, Copy, Debug)]
+pub struct LinkTimeouts {
+    /// Interval of pings. The next is sent only after the last was answered.
+    pub heartbeat: Duration,
+    /// A connection silent for this long is closed and dialled again. Slow links get more time: see `Link::silence_max`.
+    pub election: Duration,
+}
+
+/// What the caller must do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LinkAction {
+    /// Connect; then call `connected` or `ended`.
+    Dial,
+    Ping,
+    /// Close the connection. The link already counts it as ended.
+    Close(Disconnect),
+}
+
+/// How a connection ended. Only the first two prove anything about the peer's process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Disconnect {
+    ConnectionRefused,
+    /// The peer closed or reset an established connection.
+    ByPeer,
+    ConnectTimeout,
+    Silent,
+    /// Either side refused the other.
+    Refused,
+    Failed,
+}
+
+/// What connections reveal about the peer's process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PeerEvent {
+    /// The process that we were connected to has ended.
+    ProcessGone,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Waiting {
+        until: Instant,
+    },
+    Connecting {
+        since: Instant,
+    },
+    /// Connected, and our `Hello` was sent.
+    Greeting {
+        since: Instant,
+    },
+    Up {
+        heard: Instant,
+        pinged: Instant,
+        awaits_pong: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub struct Link {
+    timeouts: LinkTimeouts,
+    state: State,
+    backoff: Duration,
+    /// Time that the last ping or greeting took.
+    round_trip: Duration,
+    /// Of the process that answered last.
+    incarnation: Option<Incarnation>,
+    /// The peer ended an established connection, and no dial has shown yet whether its process lives.
+    ended_by_peer: bool,
+}
+
+impl Link {
+    /// Dials at once.
+    pub(super) fn new(timeouts: LinkTimeouts, now: Instant) -> Link {
+        let state = State::Waiting { until: now };
+        Link { timeouts, state, backoff: REDIAL_MIN, round_trip: Duration::ZERO, incarnation: None, ended_by_peer: false }
+    }
+
+    /// How long the peer may be silent: one election timeout, plus two round trips, since a lost packet costs at least one.
+    fn silence_max(&self, answer_under_way: Duration) -> Duration {
+        let round_trip = self.round_trip.max(answer_under_way);
+        (self.timeouts.election + 2 * round_trip).min(SILENT_ELECTIONS_MAX * self.timeouts.election)
+    }
+
+    /// The next action that is due. Call again until it returns `None`.
+    pub fn poll(&mut self, now: Instant, jitter: f64) -> Option<LinkAction> {
+        let (since, answer_under_way, end) = match self.state {
+            State::Waiting { until } if until <= now => {
+                self.state = State::Connecting { since: now };
+                return Some(LinkAction::Dial);
+            }
+            State::Waiting { .. } => return None,
+            State::Connecting { since } => (since, Duration::ZERO, Disconnect::ConnectTimeout),
+            State::Greeting { since } => (since, Duration::ZERO, Disconnect::Silent),
+            // Bytes that came after the ping belong to a long frame. The ping waits behind it, so its round trip takes at least this long.
+            State::Up { heard, pinged, awaits_pong: true } => (heard, heard.saturating_duration_since(pinged), Disconnect::Silent),
+            State::Up { heard, .. } => (heard, Duration::ZERO, Disconnect::Silent),
+        };
+        if now.duration_since(since) >= self.silence_max(answer_under_way) {
+            self.ended(end, now, jitter);
+            return Some(LinkAction::Close(end));
+        }
+        match &mut self.state {
+            State::Up { pinged, awaits_pong, .. } if !*awaits_pong && now.duration_since(*pinged) >= self.timeouts.heartbeat => {
+                (*pinged, *awaits_pong) = (now, true);
+                Some(LinkAction::Ping)
+            }
+            _ => None,
+        }
+    }
+
+    /// The connection is established, and our `Hello` is sent now.
+    pub fn connected(&mut self, now: Instant) {
+        self.state = State::Greeting { since: now };
+    }
+
+    /// The peer answered our `Hello`.
+    pub fn greeted(&mut self, incarnation: Incarnation, now: Instant) -> Option<PeerEvent> {
+        if let State::Greeting { since } = self.state {
+            self.round_trip = now.duration_since(since);
+        }
+        self.state = State::Up { heard: now, pinged: now, awaits_pong: false };
+        self.backoff = REDIAL_MIN;
+        self.ended_by_peer = false;
+        let before = self.incarnation.replace(incarnation);
+        before.is_some_and(|before| before != incarnation).then_some(PeerEvent::ProcessGone)
+    }
+
+    pub fn heard(&mut self, now: Instant) {
+        if let State::Up { heard, .. } = &mut self.state {
+            *heard = now;
+        }
+    }
+
+    pub fn ponged(&mut self, now: Instant) {
+        if let State::Up { heard, pinged, awaits_pong } = &mut self.state {
+            (*heard, *awaits_pong) = (now, false);
+            self.round_trip = now.duration_since(*pinged);
+        }
+    }
+
+    /// Restarts the timeouts after this process was paused: the peer was not silent, we did not read.
+    pub(super) fn reset_silence(&mut self, now: Instant) {
+        match &mut self.state {
+            State::Up { heard, pinged, awaits_pong } => {
+                *heard = now;
+                if *awaits_pong {
+                    *pinged = now;
+                }
+            }
+            State::Greeting { since } | State::Connecting { since } => *since = now,
+            State::Waiting { .. } => {}
+        }
+    }
+
+    /// Dials without waiting: the peer is known to be up.
+    pub(super) fn dial_now(&mut self, now: Instant) {
+        if let State::Waiting { until } = &mut self.state {
+            *until = now.min(*until);
+        }
+    }
+
+    /// The connection has ended or could not be made. If the peer ended an established connection, the next dial is due at once: if it is refused,
+    /// the process is gone; otherwise only the connection was lost.
+    pub fn ended(&mut self, end: Disconnect, now: Instant, jitter: f64) -> Option<PeerEvent> {
+        let was_up = self.is_up();
+        if !was_up {
+            self.round_trip = Duration::ZERO; // the next path may be another one
+        }
+        let pause = match end {
+            Disconnect::Refused => REDIAL_REFUSED,
+            Disconnect::ByPeer if was_up => Duration::ZERO,
+            _ => self.backoff,
+        };
+        if pause > Duration::ZERO {
+            self.backoff = (self.backoff * 2).min(self.timeouts.election);
+        }
+        self.state = State::Waiting { until: now + pause.mul_f64(0.5 + jitter / 2.0) };
+        match end {
+            Disconnect::ByPeer if was_up => self.ended_by_peer = true,
+            Disconnect::ConnectionRefused if self.ended_by_peer => {
+                self.ended_by_peer = false;
+                return Some(PeerEvent::ProcessGone);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Whether it is connected, and the peer has not answered yet.
+    pub fn is_greeting(&self) -> bool {
+        matches!(self.state, State::Greeting { .. })
+    }
+
+    /// Whether messages may be sent.
+    pub fn is_up(&self) -> bool {
+        matches!(self.state, State::Up { .. })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct PeerLinks([Link; 3]);
+
+impl PeerLinks {
+    /// All dial at once.
+    pub fn new(timeouts: LinkTimeouts, now: Instant) -> PeerLinks {
+        PeerLinks(Purpose::ALL.map(|_| Link::new(timeouts, now)))
+    }
+
+    /// Part of a long frame has arrived at the peer. Other messages may wait behind it, so this counts for all links.
+    pub fn progress(&mut self, now: Instant) {
+        self.0.iter_mut().for_each(|link| link.heard(now));
+    }
+
+    /// The peer has dialled this node, so it is up: dials back without waiting.
+    pub fn peer_dialled(&mut self, now: Instant) {
+        self.0.iter_mut().for_each(|link| link.dial_now(now));
+    }
+
+    /// Restarts all timeouts after this process was paused.
+    pub fn reset_silence(&mut self, now: Instant) {
+        self.0.iter_mut().for_each(|link| link.reset_silence(now));
+    }
+
+    /// Whether a frame of `len` bytes may follow `unsent_len` others on a connection. Otherwise it is dropped, which the protocol tolerates.
+    pub fn has_room(purpose: Purpose, unsent_len: usize, len: usize, unsent_len_max: usize) -> bool {
+        // On a slow link a second chunk of a snapshot would only delay the first.
+        unsent_len == 0 || purpose != Purpose::Snapshot && unsent_len + len <= unsent_len_max
+    }
+}
+
+impl PeerEvent {
+    pub fn report(self, peer: NodeId, node: &mut Node) {
+        match self {
+            PeerEvent::ProcessGone => node.leader_lost(peer),
+        }
+    }
+}
+
+impl Index<Purpose> for PeerLinks {
+    type Output = Link;
+
+    fn index(&self, purpose: Purpose) -> &Link {
+        &self.0[purpose.number()]
+    }
+}
+
+impl IndexMut<Purpose> for PeerLinks {
+    fn index_mut(&mut self, purpose: Purpose) -> &mut Link {
+        &mut self.0[purpose.number()]
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "there is no other way to make an `Instant`")]
+mod tests {
+    use super::*;
+
+    const PACE: LinkTimeouts = LinkTimeouts { heartbeat: Duration::from_millis(50), election: Duration::from_millis(300) };
+    const ONE: Incarnation = Incarnation(1);
+    const TWO: Incarnation = Incarnation(2);
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    fn up(start: Instant) -> Link {
+        let mut link = Link::new(PACE, start);
+        assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+        link.connected(start);
+        assert_eq!(link.greeted(ONE, start), None);
+        assert!(link.is_up());
+        link
+    }
+
+    #[test]
+    fn a_new_link_connects_at_once_and_only_once() {
+        let start = Instant::now();
+        let mut link = Link::new(PACE, start);
+        assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.poll(start, 1.0), None);
+    }
+
+    #[test]
+    fn a_link_pings_once_per_heartbeat_while_it_is_connected() {
+        let start = Instant::now();
+        let mut link = up(start);
+        assert_eq!(link.poll(start + ms(49), 1.0), None);
+        assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
+        link.ponged(start + ms(51));
+        assert_eq!(link.poll(start + ms(99), 1.0), None);
+        assert_eq!(link.poll(start + ms(100), 1.0), Some(LinkAction::Ping));
+        assert_eq!(link.poll(start + ms(300), 1.0), None, "that one is not answered yet");
+    }
+
+    /// After how many ms without any input the link is closed.
+    fn closed_after(link: &mut Link, start: Instant) -> u64 {
+        (0..).find(|after| matches!(link.poll(start + ms(*after), 1.0), Some(LinkAction::Close(Disconnect::Silent)))).expect("it is closed")
+    }
+
+    #[test]
+    fn parts_of_a_long_frame_keep_a_link_open_and_extend_its_timeout() {
+        let start = Instant::now();
+        let mut link = up(start);
+        assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
+        for n in 2..=80 {
+            link.heard(start + ms(50 * n));
+            assert_eq!(link.poll(start + ms(50 * n + 49), 1.0), None, "{n}: the ping waits behind four seconds of entries");
+        }
+        assert_eq!(closed_after(&mut link, start + ms(4000)), 3000, "but not for ever");
+
+        let mut link = up(start);
+        assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
+        link.heard(start + ms(250));
+        assert_eq!(closed_after(&mut link, start + ms(250)), 700, "300, and twice the 200 that the answer has taken so far");
+    }
+
+    #[test]
+    fn the_timeout_of_a_link_follows_its_last_round_trip() {
+        let start = Instant::now();
+        let mut link = up(start);
+        for (now, round_trip, closed) in [(1000, 250, 800), (2000, 1, 302)] {
+            link.reset_silence(start + ms(now));
+            assert_eq!(link.poll(start + ms(now), 1.0), Some(LinkAction::Ping));
+            link.ponged(start + ms(now + round_trip));
+            assert_eq!(closed_after(&mut link.clone(), start + ms(now + round_trip)), closed);
+        }
+    }
+
+    #[test]
+    fn round_trips_of_600_ms_need_a_longer_election_timeout() {
+        let start = Instant::now();
+        for (election, connects) in [(300, false), (2000, true)] {
+            let mut link = Link::new(LinkTimeouts { heartbeat: ms(50), election: ms(election) }, start);
+            assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+            assert_eq!(link.poll(start + ms(600), 1.0), (!connects).then_some(LinkAction::Close(Disconnect::ConnectTimeout)));
+        }
+    }
+
+    #[test]
+    fn silence_closes_a_link_but_does_not_prove_that_the_process_is_gone() {
+        let start = Instant::now();
+        let mut link = up(start);
+        link.heard(start + ms(100));
+        link.poll(start + ms(399), 1.0);
+        assert!(link.is_up());
+        assert_eq!(link.poll(start + ms(400), 1.0), Some(LinkAction::Close(Disconnect::Silent)));
+        assert_eq!(link.poll(start + ms(420), 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.ended(Disconnect::ConnectionRefused, start + ms(421), 1.0), None, "we ended it, not the peer");
+    }
+
+    #[test]
+    fn a_pause_of_this_process_does_not_count_as_silence_of_the_peer() {
+        let start = Instant::now();
+        let mut link = up(start);
+        link.reset_silence(start + ms(5000));
+        assert_eq!(link.poll(start + ms(5000), 1.0), Some(LinkAction::Ping));
+        assert!(link.is_up());
+    }
+
+    #[test]
+    fn a_refused_reconnect_after_a_closed_connection_proves_that_the_process_is_gone() {
+        let start = Instant::now();
+        let mut link = up(start);
+        assert_eq!(link.ended(Disconnect::ByPeer, start, 1.0), None);
+        assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.ended(Disconnect::ConnectionRefused, start, 1.0), Some(PeerEvent::ProcessGone));
+        assert_eq!(link.poll(start, 1.0), None, "now there is a pause");
+        assert_eq!(link.poll(start + ms(20), 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.ended(Disconnect::ConnectionRefused, start + ms(20), 1.0), None, "told once");
+    }
+
+    #[test]
+    fn a_reconnect_that_times_out_proves_nothing_but_a_later_refusal_does() {
+        let start = Instant::now();
+        let mut link = up(start);
+        link.ended(Disconnect::ByPeer, start, 1.0);
+        link.poll(start, 1.0);
+        assert_eq!(link.poll(start + ms(300), 1.0), Some(LinkAction::Close(Disconnect::ConnectTimeout)));
+        assert_eq!(link.poll(start + ms(320), 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.ended(Disconnect::ConnectionRefused, start + ms(320), 1.0), Some(PeerEvent::ProcessGone));
+    }
+
+    #[test]
+    fn a_new_incarnation_proves_the_old_process_gone_and_the_same_one_does_not() {
+        let start = Instant::now();
+        let mut link = up(start);
+        for (incarnation, news) in [(ONE, None), (TWO, Some(PeerEvent::ProcessGone)), (TWO, None)] {
+            link.ended(Disconnect::ByPeer, start, 1.0);
+            assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+            link.connected(start);
+            assert_eq!(link.greeted(incarnation, start), news);
+        }
+    }
+
+    #[test]
+    fn after_refusals_the_reconnect_delay_grows_to_one_election_timeout() {
+        let start = Instant::now();
+        let mut link = Link::new(PACE, start);
+        let mut now = start;
+        let mut pauses = Vec::new();
+        for _ in 0..7 {
+            assert_eq!(link.poll(now, 1.0), Some(LinkAction::Dial));
+            link.ended(Disconnect::ConnectionRefused, now, 1.0);
+            let State::Waiting { until } = link.state else { panic!("{:?}", link.state) };
+            pauses.push(until.duration_since(now));
+            now = until;
+        }
+        assert_eq!(pauses, [20, 40, 80, 160, 300, 300, 300].map(ms));
+    }
+
+    #[test]
+    fn a_connection_without_a_welcome_is_closed() {
+        let start = Instant::now();
+        let mut link = Link::new(PACE, start);
+        link.poll(start, 1.0);
+        link.connected(start + ms(10));
+        assert_eq!(link.poll(start + ms(309), 1.0), None);
+        assert_eq!(link.poll(start + ms(310), 1.0), Some(LinkAction::Close(Disconnect::Silent)));
+    }
+
+    #[test]
+    fn a_link_reconnects_one_second_after_its_peer_refused_it() {
+        let start = Instant::now();
+        let mut link = up(start);
+        link.ended(Disconnect::Refused, start, 1.0);
+        assert_eq!(link.poll(start + ms(999), 1.0), None);
+        assert_eq!(link.poll(start + ms(1000), 1.0), Some(LinkAction::Dial));
+    }
+}

@@ -1,0 +1,447 @@
+//! One member of a Raft group: raft, its log and snapshots on disk, and the exchange with its peers. It does not interpret commands; the state is
+//! passed in where a snapshot is taken or installed.
+
+pub(crate) mod announcements; // disk ids and addresses that members announce
+pub(crate) mod clock; // cluster time
+pub(crate) mod digests; // comparing the states of replicas
+mod disk_space; // reactions to a full disk
+mod incoming_snapshot; // the progress of a snapshot from a peer
+mod level; // the level of the cluster
+mod own_snapshot; // the progress of a snapshot of this node's own state
+pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
+pub(crate) mod repair; // scrubs, repairs and refills
+pub(crate) mod roster; // the members, for a node without its log
+mod send_snapshot; // sending a snapshot to a peer
+mod space; // how disk space is divided
+mod take_snapshot; // taking snapshots of this node's own state, and compaction
+
+use announcements::{AnnouncedDisk, Announcements, last_start};
+use clock::ClusterClock;
+use data::{Recovered, Recycling, Store, StoreError};
+use digests::Digests;
+use incoming_snapshot::SnapshotReceiver;
+use own_snapshot::OwnSnapshot;
+use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft, SaveToken};
+use repair::Repairs;
+use send_snapshot::SnapshotSender;
+use space::Space;
+use wire::command::{Announce, Command, Member};
+use wire::hello::{PeerHello, Refused, RefusedReason};
+use wire::limits::MEMBERS_MAX;
+use wire::peer::PeerFrame;
+
+use crate::checked_entry::CheckedEntry;
+use crate::config::NodeConfig;
+use crate::event::Event;
+use crate::limits;
+use crate::outbox::Outbox;
+use crate::state::hash::mix;
+use crate::state::members::{Members, membership_of};
+use crate::state::{Applied, Change, State};
+
+/// Below this level a node may be downgraded to a version that cannot read recycled segments.
+const RECYCLING_LEVEL: u16 = 2;
+
+pub struct Replica {
+    pub(crate) config: NodeConfig,
+    pub(crate) raft: Raft,
+    pub(crate) store: Store,
+    pub(crate) clock: ClusterClock,
+    pub(crate) announcements: Announcements,
+    pub(crate) digests: Digests,
+    pub(crate) repairs: Repairs,
+    own_snapshot: OwnSnapshot,
+    pub(crate) sender: SnapshotSender,
+    pub(crate) receiver: SnapshotReceiver,
+    /// `None`: the disk has plenty of room, or does not tell.
+    space: Option<Space>,
+    files_measured_us: u64,
+    /// A leader that cannot accept writes hands over from then on.
+    hand_over_at_us: u64,
+    /// As in the last event.
+    disk_full: bool,
+    /// Ticks since the last save began or ended. `None` until the first tick after that.
+    idle_ticks: Option<u32>,
+    /// Entries in the last save.
+    last_batch_count: u64,
+    last_save_us: u64,
+    ticks_without_leader: u32,
+    /// The last entry in which this leader has raised the level.
+    level_raised: EntryId,
+    /// The commit index that this leader has last seen, and when to tell the others.
+    committed: Index,
+    pub(crate) tell_commit_at_us: Option<u64>,
+    /// At least one tick has passed since the last `maintain`.
+    ticked: bool,
+    pub(crate) events: Vec<Event>,
+    pub(crate) coverage: CoverageMarks,
+}
+
+impl Replica {
+    /// `state` is the state in the node's snapshot.
+    pub(crate) fn new(config: NodeConfig, recovered: Recovered, store: Store, state: &State, now_us: u64) -> Replica {
+        let snapshot = state.position;
+        let raft = Raft::new(
+            raft::Config {
+                id: config.identity.node,
+                incarnation: config.incarnation,
+                seed: config.seed,
+                election_ticks: config.election_ticks,
+                heartbeat_ticks: config.heartbeat_ticks,
+                append_bytes_max: limits::APPEND_BYTES_MAX,
+                inflight_appends_max: limits::INFLIGHT_APPENDS_MAX,
+                inflight_bytes_max: limits::INFLIGHT_BYTES_MAX,
+                uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX,
+                unsaved_bytes_max: limits::UNSAVED_BYTES_MAX,
+            },
+            raft::Recovered {
+                hard_state: recovered.hard_state,
+                commit_index: recovered.commit_index,
+                applied_index: snapshot.last.index,
+                base: recovered.base,
+                snapshot: snapshot.last,
+                entries: recovered.entries,
+                membership: state.members.membership(),
+            },
+        );
+        let election_us = config.election_us();
+        let last_entry_ms = recovered.last_time_ms.max(snapshot.time_ms);
+        Replica {
+            announcements: Announcements::new(config.hello(raft.term(), raft.log().last())),
+            config,
+            raft,
+            store,
+            clock: ClusterClock { last_entry_ms, last_entry_at_us: now_us, now_us },
+            digests: Digests::default(),
+            repairs: Repairs::default(),
+            own_snapshot: OwnSnapshot::default(),
+            sender: SnapshotSender::new(election_us),
+            receiver: SnapshotReceiver::new(election_us),
+            space: None,
+            files_measured_us: 0,
+            hand_over_at_us: 0,
+            disk_full: false,
+            idle_ticks: Some(0),
+            last_batch_count: 0,
+            last_save_us: 0,
+            ticks_without_leader: 0,
+            level_raised: EntryId::default(),
+            committed: Index(0),
+            tell_commit_at_us: None,
+            ticked: false,
+            events: Vec::new(),
+            coverage: CoverageMarks::default(),
+        }
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.config.identity.node
+    }
+
+    /// Whether raft needs no vote but this node's.
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.raft.membership().is_sole_voter(self.id())
+    }
+
+    pub(crate) fn tick(&mut self, ticks: u32, now_us: u64) {
+        self.clock.read(now_us);
+        self.raft.tick(ticks);
+        self.own_snapshot.tick();
+        self.sender.tick(now_us);
+        // The first ticks after a save may have passed during its sync.
+        self.idle_ticks = Some(self.idle_ticks.map_or(0, |idle| idle.saturating_add(ticks)));
+        self.ticks_without_leader = if self.raft.leader().is_some() { 0 } else { self.ticks_without_leader.saturating_add(ticks) };
+        self.ticked = true;
+    }
+
+    /// Time has passed, perhaps less than a tick.
+    pub(crate) fn pass_time(&mut self, now_us: u64) {
+        self.clock.read(now_us);
+        if self.tell_commit_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
+            self.raft.tell_commit_index();
+        }
+    }
+
+    /// After a new commit, a leader restarts the timer that tells its followers. Call it before the entries are applied: that may take many turns.
+    pub(crate) fn schedule_commit_update(&mut self) {
+        if self.raft.is_leader() && self.committed < self.raft.commit_index() {
+            self.committed = self.raft.commit_index();
+            self.tell_commit_at_us = Some(self.clock.now_us + limits::TELL_COMMIT_AFTER_US);
+        }
+    }
+
+    // The log.
+
+    /// Logs an entry without effects of its own if a lease is due and no other entry is on its way: leases end with entries.
+    pub(crate) fn end_leases(&mut self, state: &State) {
+        let (leases, now_ms) = (&state.keyspace.leases, self.clock.now_ms());
+        let is_due = leases.next_end_ms().is_some_and(|end_ms| end_ms < now_ms);
+        // If all nodes fail, the time of leases goes on from the last entry.
+        let is_old = leases.count() > 0 && now_ms.saturating_sub(self.clock.last_entry_ms) >= limits::LEASE_CLOCK_MS;
+        // While writes are refused, renewals are, too.
+        let is_refused = !self.has_room_for_deletes() || self.log_is_full();
+        if (is_due || is_old) && !is_refused && self.raft.is_leader() && self.raft.log().last_index() == state.last_applied().index {
+            let mut payload = Vec::new();
+            Command::Expire.encode(&mut payload);
+            // If the log is busy, the lease ends with an entry that is in it.
+            if self.append(&payload).is_ok() && is_due {
+                self.coverage.mark("a lease ends although nobody writes");
+            }
+        }
+    }
+
+    /// Appends an entry as leader.
+    pub(crate) fn append(&mut self, command: &[u8]) -> Result<EntryId, ProposeError> {
+        let entry = self.raft.propose(payload_len(command))?;
+        self.encode(entry, EntryKind::Command, command);
+        Ok(entry)
+    }
+
+    /// Appends a membership as leader. It is in effect at once.
+    pub(crate) fn append_membership(&mut self, members: &[Member]) -> Result<EntryId, MembershipError> {
+        let mut payload = Vec::new();
+        wire::encode_membership(members, &mut payload);
+        let entry = self.raft.propose_membership(membership_of(members), payload_len(&payload))?;
+        self.encode(entry, EntryKind::Membership, &payload);
+        Ok(entry)
+    }
+
+    /// Encodes the empty entry that raft appends at the start of a leader's term.
+    pub(crate) fn encode_first_entry(&mut self) {
+        let last = self.raft.log().last_index();
+        if self.raft.is_leader() && last > self.store.last_index() {
+            assert_eq!(last, self.store.last_index().next(), "raft itself appends one entry at a time, the first of a term");
+            self.encode(EntryId { index: last, term: self.raft.term() }, EntryKind::NoOp, &[]);
+        }
+    }
+
+    /// Encodes an entry. Followers get and store the same bytes.
+    fn encode(&mut self, entry: EntryId, kind: EntryKind, payload: &[u8]) {
+        let header = EntryHeader { term: entry.term, time_ms: self.clock.now_ms(), payload_len: payload_len(payload), kind };
+        self.clock.entry(header.time_ms);
+        self.store.stage(entry.index, &[&header.encode(), payload]);
+    }
+
+    /// Stores the encoded entry that raft has accepted from a leader.
+    pub(crate) fn stage(&mut self, members: &Members, index: Index, entry: &CheckedEntry<'_>) {
+        self.clock.entry(entry.time_ms);
+        self.store.stage(index, &[entry.encoded]);
+        if let Some(membership) = &entry.membership {
+            self.raft.membership_appended(index, membership.clone());
+        }
+        self.announcements.appended(index, entry.announced);
+        self.disks_changed(members, entry.announced.map(|announced| announced.node));
+    }
+
+    pub(crate) fn applied(&mut self, members: &Members, applied: &Applied) {
+        self.announcements.applied(applied.entry.index);
+        self.repairs.is_roster_due |= matches!(applied.change, Change::Members | Change::Member(_) | Change::Level);
+        match applied.change {
+            Change::Members => {
+                self.disks_changed(members, None);
+                self.refuse_removed(members);
+            }
+            Change::Member(node) => {
+                self.announcements.announced(node);
+                self.disks_changed(members, Some(node));
+            }
+            Change::Nothing | Change::Level | Change::Write(..) => {}
+        }
+    }
+
+    /// Drops applied entries from memory, except those that a follower is about to get: reading them again would wait for the disk.
+    pub(crate) fn evict(&mut self, applied: Index) {
+        let sent = self.raft.progress().filter(|(_, peer)| peer.is_replicating()).map(|(_, peer)| peer.next_index().prev());
+        self.store.evict(sent.fold(applied, Index::min));
+    }
+
+    /// The log has changed which disks members use, that of `node` among others. Greeted peers with another disk are refused from now on.
+    pub(crate) fn disks_changed(&mut self, members: &Members, node: Option<NodeId>) {
+        self.raft.require_every_vote(!self.announcements.knows_every_disk(members));
+        if let Some(node) = node
+            && let Some(refused) = self.announcements.recheck(members, self.applied_index(), node)
+        {
+            self.events.push(Event::Refused { node, refused });
+        }
+    }
+
+    /// The last entry in the state. Raft learns it only after the whole batch.
+    fn applied_index(&self) -> Index {
+        self.raft.applied_index().max(self.announcements.applied_index)
+    }
+
+    /// Disconnects greeted peers that are no members any more.
+    fn refuse_removed(&mut self, members: &Members) {
+        let removed: Vec<NodeId> = self.announcements.heard.keys().copied().filter(|node| !members.contains(*node)).collect();
+        removed.into_iter().for_each(|node| self.disks_changed(members, Some(node)));
+    }
+
+    /// Whether there has been no leader for longer than a transfer of leadership may take.
+    pub(crate) fn is_long_without_leader(&self) -> bool {
+        self.ticks_without_leader > self.config.election_ticks
+    }
+
+    // The log's files.
+
+    /// Prepares and frees files, a little at a time.
+    pub(crate) fn maintain(&mut self, state: &State) -> Result<(), data::StoreError> {
+        if state.level.level >= RECYCLING_LEVEL {
+            let free_bytes_max = self.config.log_limit(self.store.snapshot());
+            self.store.set_recycling(Recycling { free_bytes_max, secret: mix(self.config.seed) });
+        }
+        if self.is_seal_due() {
+            self.store.seal()?;
+        }
+        self.maintain_protection(state)?;
+        if self.store.needs_prepare() {
+            self.store.prepare_slice()?;
+        }
+        if self.is_trim_due() {
+            self.store.trim_slice()?;
+        }
+        self.measure_space(state)?;
+        self.store.set_space_short(self.is_space_short(state));
+        self.ticked = false;
+        Ok(())
+    }
+
+    /// An idle log is sealed, to prove that its last save was synced: see `data::recovery`.
+    fn is_seal_due(&self) -> bool {
+        self.idle_ticks >= Some(limits::SEAL_IDLE_TICKS) && self.store.needs_seal()
+    }
+
+    /// Once per tick, or at once if many are waiting: freeing a file delays every sync.
+    fn is_trim_due(&self) -> bool {
+        self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
+    }
+
+    pub(crate) fn saved(&mut self, token: SaveToken) {
+        self.idle_ticks = None;
+        self.pace_snapshot();
+        self.raft.saved(token);
+        self.last_save_us = self.store.last_sync_us();
+    }
+
+    pub(crate) fn saving(&mut self, entry_count: u64) {
+        self.idle_ticks = None;
+        self.last_batch_count = entry_count;
+    }
+
+    /// Whether this leader could begin a save now, and its last one had several entries.
+    pub(crate) fn expects_more_writes(&self) -> bool {
+        self.raft.is_leader() && !self.raft.has_outstanding_save() && self.last_batch_count > 1
+    }
+
+    /// If this leader has some writes, but fewer than its last save had: half the time of that save. Otherwise 0.
+    pub fn gather_us(&self) -> u64 {
+        let count = self.raft.log().last_index().next().0 - self.raft.log().first_unsaved().0;
+        let is_short = self.expects_more_writes() && (1..self.last_batch_count).contains(&count);
+        if is_short { (self.last_save_us / 2).min(limits::GATHER_US_MAX) } else { 0 }
+    }
+
+    // Peers.
+
+    /// A peer has greeted, whichever side dialled.
+    pub(crate) fn greeted(&mut self, members: &Members, hello: &PeerHello) -> Result<(), Refused> {
+        let me = self.id();
+        // First, because a wiped node that was initialised anew has the first ids of all members. It must learn that its place is free.
+        let checked = self.announcements.check(members, self.applied_index(), hello);
+        if let Err(refused) = &checked
+            && refused.reason == RefusedReason::Invited
+        {
+            return Err(refused.clone());
+        }
+        if hello.node == me || hello.to.is_some_and(|to| to != me) {
+            let to = hello.to.map_or(0, |to| to.0);
+            let message =
+                format!("this is node {}, not node {to}; the greeting is from node {}. Check the members' addresses", me.0, hello.node.0);
+            return Err(Refused { reason: RefusedReason::WrongNode, message });
+        }
+        if let Err(refused) = checked {
+            if refused.reason == RefusedReason::WrongDisk {
+                self.coverage.mark("a wiped disk is refused");
+            }
+            return Err(refused);
+        }
+        let unknown = self.announcements.heard.keys().filter(|node| !members.contains(**node) && **node != hello.node).count();
+        if unknown >= MEMBERS_MAX {
+            let message = format!("node {} is not a member yet, and so are {unknown} others that have greeted", hello.node.0);
+            return Err(Refused { reason: RefusedReason::TooManyConnections, message });
+        }
+        if self.announcements.is_new_start(hello) && self.raft.has_lost_entries(hello.node, hello.term, hello.last_entry) {
+            self.refuse_start(members, hello);
+            return Err(announcements::lost_entries(members, hello));
+        }
+        if !self.announcements.is_of_earlier_start(hello) {
+            self.announcements.heard.insert(hello.node, hello.clone());
+        }
+        self.announcements.refused = None;
+        self.announcements.greeted_from(members, hello);
+        self.announce_members(members);
+        Ok(())
+    }
+
+    /// Records this start on the disk, before the first greeting. The committed part of the log is applied by then.
+    pub(crate) fn record_start(&mut self, members: &Members) -> Result<(), StoreError> {
+        if self.announcements.own.starts.is_empty() {
+            let committed = self.announcements.known(members).announced(self.id()).map(|announced| announced.start);
+            self.announcements.own.starts = self.store.record_start(committed, self.config.incarnation)?;
+        }
+        Ok(())
+    }
+
+    /// Logs the announcement of each member whose disk or addresses have changed.
+    pub(crate) fn announce_members(&mut self, members: &Members) {
+        if !self.raft.is_leader() {
+            return;
+        }
+        for announce in self.announcements.unannounced(members) {
+            self.announce(members, announce);
+        }
+    }
+
+    /// Appends the announcement. If the log is busy, it is due again at the next tick.
+    fn announce(&mut self, members: &Members, announce: Announce) {
+        let (node, disk) = (announce.node, AnnouncedDisk::of(&announce));
+        let mut payload = Vec::new();
+        Command::Announce(announce.clone()).encode(&mut payload);
+        if let Ok(entry) = self.append(&payload) {
+            self.announcements.announcing.insert(node, announce);
+            self.announcements.appended(entry.index, Some(disk));
+            self.disks_changed(members, Some(node));
+        }
+    }
+
+    /// Logs that all members refuse the start that has greeted. If the log takes no entry now, the peer greets again.
+    fn refuse_start(&mut self, members: &Members, hello: &PeerHello) {
+        let Some(known) = self.announcements.announcing.get(&hello.node).or(members.announced(hello.node)) else { return };
+        let start = last_start(hello);
+        if known.refused_start != Some(start) {
+            self.announce(members, Announce { refused_start: Some(start), ..known.clone() });
+        }
+    }
+
+    /// Sends the requested chunks, up to the limit per tick.
+    pub(crate) fn send_snapshots(&mut self, outbox: &mut impl Outbox) -> Result<(), StoreError> {
+        self.store.pin_snapshot(self.sender.pinned());
+        let mut bytes = Vec::new();
+        while self.sender.chunks_left > 0
+            && let Some((peer, (last, offset))) = self.sender.asked.pop_first()
+        {
+            bytes.clear();
+            // If the snapshot is gone, send nothing: the next heartbeat offers a newer one.
+            if let Some(file_len) = self.store.read_snapshot(last, offset, self.config.bounds.chunk_bytes_max, &mut bytes)? {
+                // For an offset after the end, send the end. The peer has bytes of another file, and will start again.
+                outbox.send_auxiliary(peer, &PeerFrame::SnapshotChunk { last, file_len, offset: offset.min(file_len), bytes: &bytes });
+                self.sender.chunks_left -= 1;
+            } else {
+                self.coverage.mark("a requested snapshot no longer exists");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn payload_len(payload: &[u8]) -> u32 {
+    u32::try_from(payload.len()).expect("a payload is shorter than a frame")
+}

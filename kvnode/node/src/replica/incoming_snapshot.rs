@@ -1,0 +1,160 @@
+//! The progress of a snapshot from a peer.
+
+use data::SnapshotDecoder;
+use raft::{ClusterId, EntryId, NodeId};
+
+use crate::error::ImageError;
+use crate::state::State;
+use crate::state::image::Loading;
+
+/// Receives one snapshot at a time.
+pub(crate) struct SnapshotReceiver {
+    pub(crate) election_us: u64,
+    pub(crate) incoming: Option<IncomingSnapshot>,
+    /// The next chunk, not processed yet.
+    pub(crate) chunk: Option<Vec<u8>>,
+    /// This snapshot was damaged when it last came.
+    pub(crate) damaged: Option<EntryId>,
+    /// Pause after damaged bytes or a full disk.
+    pub(crate) pause_until_us: u64,
+}
+
+pub(crate) struct IncomingSnapshot {
+    pub(crate) last: EntryId,
+    pub(crate) from: NodeId,
+    pub(crate) received: u64,
+    /// As the sender said.
+    file_len: u64,
+    decoder: SnapshotDecoder,
+    loading: Loading,
+    /// When the last request was sent, or part of its answer came. `None`: send a request now.
+    pub(crate) asked_us: Option<u64>,
+    /// Consecutive unanswered fetches.
+    pub(crate) unanswered: u32,
+    /// The state, once all chunks are loaded. It is installed after the running save.
+    pub(crate) complete: Option<State>,
+}
+
+impl IncomingSnapshot {
+    pub(crate) fn new(last: EntryId, from: NodeId, cluster_id: ClusterId, level_max: u16) -> IncomingSnapshot {
+        IncomingSnapshot {
+            last,
+            from,
+            received: 0,
+            file_len: 0,
+            decoder: SnapshotDecoder::new(cluster_id),
+            loading: Loading::new(level_max),
+            asked_us: None,
+            unanswered: 0,
+            complete: None,
+        }
+    }
+
+    /// Whether to send a request now. Messages are lost only with their connection, so the timeout grows with each unanswered request: over a slow
+    /// link a repeated request would bring the same bytes twice and delay the missing ones.
+    pub(crate) fn is_fetch_due(&self, now_us: u64, election_us: u64) -> bool {
+        let timeout_us = election_us << self.unanswered.min(4);
+        self.complete.is_none() && self.asked_us.is_none_or(|asked_us| timeout_us <= now_us.saturating_sub(asked_us))
+    }
+
+    /// Checks and loads a chunk. The last one completes the state.
+    pub(crate) fn check(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
+        self.decoder.push(chunk)?;
+        self.loading.push(&self.decoder.take_content())?;
+        if self.received < self.file_len {
+            return Ok(());
+        }
+        let meta = self.decoder.meta().filter(|meta| meta.last == self.last && self.decoder.is_complete()).ok_or(SnapshotError::Other)?;
+        self.complete = Some(std::mem::take(&mut self.loading).finish(meta)?);
+        Ok(())
+    }
+}
+
+/// Why a snapshot cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SnapshotError {
+    #[error("{0}")]
+    File(#[from] data::SnapshotDamage),
+    #[error("{0}")]
+    Content(#[from] ImageError),
+    #[error("it is another snapshot than the one that was offered, or of another length")]
+    Other,
+}
+
+impl SnapshotReceiver {
+    pub(crate) fn new(election_us: u64) -> SnapshotReceiver {
+        SnapshotReceiver { election_us, incoming: None, chunk: None, damaged: None, pause_until_us: 0 }
+    }
+
+    /// Part of a chunk has arrived.
+    pub(crate) fn progress(&mut self, from: NodeId, now_us: u64) {
+        if let Some(IncomingSnapshot { asked_us: Some(asked_us), .. }) = self.incoming.as_mut().filter(|incoming| incoming.from == from) {
+            *asked_us = now_us;
+        }
+    }
+
+    /// A chunk has arrived. Only the requested one counts; repeated and late ones are dropped.
+    pub(crate) fn chunk(&mut self, last: EntryId, file_len: u64, offset: u64, bytes: &[u8]) {
+        let Some(incoming) = self.incoming.as_mut().filter(|incoming| incoming.last == last && incoming.complete.is_none()) else { return };
+        if incoming.received == offset && !bytes.is_empty() {
+            incoming.file_len = file_len;
+            self.chunk = Some(bytes.to_vec());
+        } else if file_len <= incoming.received {
+            // The sender's file ends before what we have, so it is another file. `check` will report it.
+            incoming.file_len = file_len;
+            self.chunk = Some(Vec::new());
+        }
+    }
+
+    /// Whether `receive_snapshot` has something to do. `wanted` is the snapshot that raft is offered.
+    pub(crate) fn has_work(&self, wanted: Option<(NodeId, EntryId)>, now_us: u64) -> bool {
+        match wanted {
+            _ if now_us < self.pause_until_us => false,
+            Some(_) => {
+                self.chunk.is_some() || self.incoming.as_ref().is_none_or(|incoming| incoming.is_fetch_due(now_us, self.election_us))
+            }
+            None => self.chunk.is_some(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{Index, Term};
+
+    use super::*;
+
+    const LAST: EntryId = EntryId { index: Index(9), term: Term(1) };
+    const SENDER: NodeId = NodeId(2);
+    const ELECTION_US: u64 = 300_000;
+
+    /// A transfer that has requested the bytes from `received` on.
+    fn receiving(received: u64) -> SnapshotReceiver {
+        let incoming = IncomingSnapshot { received, asked_us: Some(0), ..IncomingSnapshot::new(LAST, SENDER, ClusterId(7), 1) };
+        SnapshotReceiver { incoming: Some(incoming), ..SnapshotReceiver::new(ELECTION_US) }
+    }
+
+    #[test]
+    fn a_chunk_is_requested_again_when_no_part_of_it_comes_and_then_less_often() {
+        let mut receiver = receiving(0);
+        let fetch_is_due_after = |receiver: &SnapshotReceiver, us| {
+            let is_due = |now_us| receiver.has_work(Some((SENDER, LAST)), now_us);
+            !is_due(us - 1) && is_due(us)
+        };
+        assert!(fetch_is_due_after(&receiver, ELECTION_US));
+        receiver.progress(SENDER, 200_000);
+        receiver.progress(NodeId(3), 250_000);
+        assert!(fetch_is_due_after(&receiver, 200_000 + ELECTION_US));
+        receiver.incoming.as_mut().expect("it is receiving").unanswered = 2;
+        assert!(fetch_is_due_after(&receiver, 200_000 + 4 * ELECTION_US));
+    }
+
+    /// The sender has another file of this name, for example from another version, so the transfer can never be completed.
+    #[test]
+    fn a_file_that_ends_before_the_received_bytes_is_refused() {
+        let mut receiver = receiving(3000);
+        receiver.chunk(LAST, 1000, 1000, &[]);
+        let chunk = receiver.chunk.take().expect("something to check");
+        assert!(receiver.incoming.expect("it is receiving").check(&chunk).is_err());
+    }
+}

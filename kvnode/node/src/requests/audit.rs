@@ -1,0 +1,272 @@
+//! Audit records: one for each change that a client has requested, once its outcome is known. Changes that nodes make by themselves are in their log.
+//!
+//! Room for the record is taken before the change enters the log, so none is dropped. Denied and repeated requests change nothing and cost a client little,
+//! so only some of them get a record, and the others are counted.
+
+use std::collections::BTreeMap;
+
+use raft::{EntryId, Index, Term};
+use wire::{Command, LeaseOp, LockOp, Op, Request, UserOp};
+
+use super::members;
+use super::request_id::RequestId;
+use super::shares::{Hold, Resource};
+use crate::limits::AUDIT_NOTES_PER_S_MAX;
+use crate::node::Node;
+use crate::state::{Applied, Change, WriteResult};
+
+/// The most that a line needs besides its key.
+const LINE_BYTES: usize = 384;
+/// JSON needs up to this many bytes for one, and the record has it, too.
+const ESCAPED_BYTES: usize = 7;
+/// Longer keys of denied requests are cut.
+const DENIED_KEY_LEN_MAX: usize = 256;
+
+/// What was changed.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Operation {
+    /// Such as `put` or `member add`.
+    pub name: &'static str,
+    /// The key, the prefix, or the name of a lock.
+    pub key: Option<Vec<u8>>,
+    /// The member, the user with its role, the lease or the level.
+    pub what: Option<String>,
+}
+
+/// One request. Each of its operations gets a line.
+#[derive(Debug)]
+pub struct AuditRecord {
+    /// The name in the client's certificate, or that of the user with its token.
+    pub user: Option<String>,
+    /// The client's address.
+    pub from: String,
+    pub operations: Vec<Operation>,
+    /// `None`: it is not in the log.
+    pub position: Option<Index>,
+    pub outcome: &'static str,
+    pub room: Hold,
+}
+
+#[derive(Default)]
+pub struct Audit {
+    /// Whether there is an audit log.
+    pub(crate) is_kept: bool,
+    /// Entries that this node has appended. It learns their outcome even after it has lost its leadership.
+    appended: BTreeMap<(Index, Term), AuditRecord>,
+    records: Vec<AuditRecord>,
+    /// The denied and repeated requests of this second, by account and outcome.
+    notes: BTreeMap<(u64, &'static str), Notes>,
+    second: u64,
+}
+
+#[derive(Default)]
+struct Notes {
+    recorded: u64,
+    /// The number of the others, and the last of them.
+    omitted: Option<(u64, AuditRecord)>,
+}
+
+impl Node {
+    /// From now on the outbox gets a record of each change.
+    pub fn keep_audit(&mut self) {
+        self.requests.audit.is_kept = true;
+    }
+
+    fn record(&self, request: &RequestId, operations: Vec<Operation>, position: Option<Index>, outcome: &'static str) -> AuditRecord {
+        let len = |operation: &Operation| operation.key.as_ref().map_or(0, Vec::len) + operation.what.as_ref().map_or(0, String::len);
+        let room =
+            request.account().hold(Resource::Audit, operations.iter().map(|operation| LINE_BYTES + ESCAPED_BYTES * len(operation)).sum());
+        self.requests.shares.charge(request.account(), room.amount());
+        let caller = &request.caller;
+        let user = self.name_in(&caller.credentials).or_else(|| caller.name.clone());
+        AuditRecord { user, from: caller.credentials.from.clone(), operations, position, outcome, room }
+    }
+
+    /// The change is in the log.
+    pub(super) fn audit_appended(&mut self, request: &RequestId, entry: EntryId, operations: impl FnOnce() -> Vec<Operation>) {
+        if self.requests.audit.is_kept {
+            let record = self.record(request, operations(), Some(entry.index), "unknown");
+            self.requests.audit.appended.insert((entry.index, entry.term), record);
+        }
+    }
+
+    /// A call gets the answer of the write at `position` again.
+    pub(super) fn audit_repeated(&mut self, request: &RequestId, position: Index) {
+        if self.requests.audit.is_kept {
+            let record = self.record(request, repeated(), Some(position), REPEATED);
+            self.requests.audit.note(record);
+        }
+    }
+
+    /// Records a denied change, if the client has a name. Of a transaction it has only the first key.
+    pub(super) fn audit_denied(&mut self, id: &RequestId, request: &Request<'_>) {
+        let mut operation = match request {
+            _ if !self.requests.audit.is_kept => return,
+            Request::Write { command } if let Ok(Command::Write { op, .. }) = Command::decode(command) => operations(&op).swap_remove(0),
+            Request::ChangeMembers { change, .. } => members::operation(change),
+            Request::PinLevel { level } => members::pin(*level),
+            Request::TransferLeader { to } => members::transfer(to.as_deref()),
+            _ => return,
+        };
+        operation.key = operation.key.map(|key| key[..key.len().min(DENIED_KEY_LEN_MAX)].to_vec());
+        operation.what = operation.what.map(|what| what.chars().take(DENIED_KEY_LEN_MAX).collect());
+        let record = self.record(id, vec![operation], None, "denied");
+        if record.user.is_some() {
+            self.requests.audit.note(record);
+        }
+    }
+}
+
+impl Audit {
+    fn note(&mut self, record: AuditRecord) {
+        let account = &record.room.account;
+        let notes = self.notes.entry((account.id, record.outcome)).or_default();
+        if notes.recorded < AUDIT_NOTES_PER_S_MAX && account.has_room(Resource::Audit) {
+            notes.recorded += 1;
+            self.records.push(record);
+        } else {
+            notes.omitted = Some((notes.omitted.take().map_or(1, |(count, _)| count + 1), record));
+        }
+    }
+
+    /// Once a second, records how many requests were only counted.
+    pub(crate) fn tick(&mut self, now_us: u64) {
+        if std::mem::replace(&mut self.second, now_us / 1_000_000) == self.second {
+            return;
+        }
+        let has_room = |notes: &Notes| notes.omitted.as_ref().is_none_or(|(_, last)| last.room.account.has_room(Resource::Audit));
+        for (count, last) in self.notes.extract_if(.., |_, notes| has_room(notes)).filter_map(|(_, notes)| notes.omitted) {
+            let operations = vec![Operation { name: "more", key: None, what: Some(count.to_string()) }];
+            self.records.push(AuditRecord { operations, position: None, ..last });
+        }
+    }
+
+    /// An entry was applied. If it has replaced one that this node had appended, that one has not happened.
+    pub(crate) fn applied(&mut self, applied: &Applied) {
+        while let Some(first) = self.appended.first_entry().filter(|first| first.key().0 <= applied.entry.index) {
+            let ((_, term), record) = first.remove_entry();
+            let outcome = match applied.change {
+                _ if term != applied.entry.term => continue,
+                Change::Write(_, WriteResult::Ran(written)) => written.outcome.name(),
+                Change::Write(_, WriteResult::Repeated(written)) => {
+                    self.note(AuditRecord { operations: repeated(), position: Some(written.position), outcome: REPEATED, ..record });
+                    continue;
+                }
+                Change::Write(_, WriteResult::Cached) => continue, // it goes into the log once more
+                Change::Write(_, WriteResult::SessionExpired) => "expired",
+                Change::Write(_, WriteResult::OutOfWindow) => "out_of_window",
+                _ => "done",
+            };
+            self.records.push(AuditRecord { outcome, ..record });
+        }
+    }
+
+    /// This node will not apply the entries up to `last`, because of a snapshot or a stop. So their outcome is unknown.
+    pub fn skip_to(&mut self, last: Index) {
+        self.records.extend(self.appended.extract_if(..=(last, Term(u64::MAX)), |_, _| true).map(|(_, record)| record));
+    }
+
+    pub(crate) fn has_records(&self) -> bool {
+        !self.records.is_empty()
+    }
+
+    pub(crate) fn take(&mut self) -> Vec<AuditRecord> {
+        std::mem::take(&mut self.records)
+    }
+}
+
+const REPEATED: &str = "repeated";
+
+/// The operation of a repeated call is not recorded: it has not run, and may differ from the one that has.
+fn repeated() -> Vec<Operation> {
+    vec![Operation { name: "retry", ..Operation::default() }]
+}
+
+/// One for each key of a transaction; never none.
+pub(super) fn operations(op: &Op<'_>) -> Vec<Operation> {
+    match op {
+        Op::Transaction(transaction) if op.key_count() > 0 => transaction.writes().map(|write| operation(&write.into())).collect(),
+        op => vec![operation(op)],
+    }
+}
+
+fn operation(op: &Op<'_>) -> Operation {
+    let of_key = |name, key: &[u8]| Operation { name, key: Some(key.to_vec()), what: None };
+    let of = |name, what: String| Operation { name, key: None, what: Some(what) };
+    match op {
+        Op::Append { key, .. } => of_key("append", key),
+        Op::Delete { key } => of_key("delete", key),
+        Op::Cas { key, .. } => of_key("cas", key),
+        Op::Incr { key, .. } => of_key("incr", key),
+        Op::DeletePrefix { prefix } => of_key("delete prefix", prefix),
+        Op::Lock(LockOp::Claim { name, .. }) => of_key("lock", name),
+        Op::Lock(LockOp::Release { name, .. }) => of_key("unlock", name),
+        Op::Lock(LockOp::Cache { prefix, .. }) => of_key("cache", prefix),
+        Op::Lease(LeaseOp::Grant { ttl_ms }) => of("lease grant", format!("{ttl_ms} ms")),
+        Op::Lease(LeaseOp::Keep { lease }) => of("lease keep", lease.to_string()),
+        Op::Lease(LeaseOp::Revoke { lease }) => of("lease revoke", lease.to_string()),
+        Op::User(change) => {
+            let role = |role: wire::Role, prefix: &[u8]| format!("{} {} {}", change.name(), role.name(), prefix.escape_ascii());
+            match change {
+                UserOp::Add { name } => of("user add", (*name).to_owned()),
+                UserOp::Remove { name } => of("user remove", (*name).to_owned()),
+                UserOp::AddToken { name, .. } => of("user token", (*name).to_owned()),
+                UserOp::SetToken { name, .. } => of("user token --replace", (*name).to_owned()),
+                UserOp::RevokeTokens { name } => of("user revoke-tokens", (*name).to_owned()),
+                UserOp::Grant { role: granted, prefix, .. } => of("user grant", role(*granted, prefix)),
+                UserOp::Revoke { role: granted, prefix, .. } => of("user revoke", role(*granted, prefix)),
+            }
+        }
+        Op::Transaction(_) => Operation { name: "txn", ..Operation::default() },
+        Op::Put { key, .. } | Op::PutLeased { key, .. } => of_key("put", key),
+        #[cfg(feature = "next-level")]
+        Op::Touch { key } => of_key("touch", key),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::{CallId, SessionId, WriteOutcome, Written};
+
+    use super::*;
+
+    /// With a put at each of these indexes of term 2.
+    fn audit(indexes: &[u64]) -> Audit {
+        let record = |index| AuditRecord {
+            user: None,
+            from: String::new(),
+            operations: operations(&Op::Put { key: b"a", value: b"" }),
+            position: Some(Index(index)),
+            outcome: "unknown",
+            room: RequestId::of(1).hold,
+        };
+        Audit { appended: indexes.iter().map(|index| ((Index(*index), Term(2)), record(*index))).collect(), ..Audit::default() }
+    }
+
+    fn taken(audit: &mut Audit) -> Vec<(&'static str, &'static str)> {
+        audit.take().iter().map(|record| (record.operations[0].name, record.outcome)).collect()
+    }
+
+    #[test]
+    fn a_change_is_recorded_when_its_own_entry_has_run() {
+        let mut audit = audit(&[6, 7, 8, 9]);
+        let call = CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let written = Written { outcome: WriteOutcome::Done, version: 1, position: Index(6) };
+        let mut apply = |index, term, result| {
+            audit.applied(&Applied { entry: EntryId { index: Index(index), term: Term(term) }, change: Change::Write(call, result) });
+            taken(&mut audit)
+        };
+        assert_eq!(apply(5, 1, WriteResult::Ran(written)), []);
+        assert_eq!(apply(6, 2, WriteResult::Ran(written)), [("put", "done")]);
+        assert_eq!(apply(7, 2, WriteResult::Repeated(written)), [("retry", "repeated")]);
+        assert_eq!(apply(8, 2, WriteResult::Cached), [], "it is written again");
+        assert_eq!(apply(9, 3, WriteResult::Ran(written)), [], "another leader has replaced it");
+    }
+
+    #[test]
+    fn what_a_snapshot_has_skipped_is_unknown() {
+        let mut audit = audit(&[6, 7]);
+        audit.skip_to(Index(6));
+        assert_eq!((taken(&mut audit), audit.appended.len()), (vec![("put", "unknown")], 1));
+    }
+}

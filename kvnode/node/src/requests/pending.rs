@@ -1,0 +1,201 @@
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use raft::{Index, ReadId};
+use wire::{BusyReason, Command, RejectedReason, Reply};
+
+use super::audit::Audit;
+use super::backups::Backups;
+use super::cached::{CachedWrites, Since};
+use super::forwarding::Forwarding;
+use super::operators::WaitingOperators;
+use super::reads::{WaitingRead, WaitingReads};
+use super::request_id::{AddressedReply, Caller, ClientId, RequestId};
+use super::scans::Scans;
+use super::shares::{Account, REQUEST_WORK, Resource, STEP_WORK, Shares, is_within_share};
+use super::staleness::Staleness;
+use super::watches::Watches;
+use super::writes::WaitingWrites;
+use crate::state::history::History;
+use crate::state::locks::ClaimId;
+use crate::state::{Applied, Change, WriteResult, payload};
+
+/// Pending requests, and replies to be sent.
+pub struct Requests {
+    pub(crate) writes: WaitingWrites,
+    pub(crate) reads: WaitingReads,
+    pub(crate) scans: Scans,
+    pub(crate) backups: Backups,
+    pub(crate) watches: Watches,
+    pub(crate) staleness: Staleness,
+    pub(crate) operators: WaitingOperators,
+    /// Writes that have arrived while this leader hands over. They wait for the outcome, so that their clients go straight to the next leader.
+    pub(crate) parked: Vec<(RequestId, Vec<u8>)>,
+    /// Requests of users who have had their share of a turn, by account.
+    pub(super) deferred: BTreeMap<u64, Deferred>,
+    pub shares: Shares,
+    pub(crate) forwarding: Forwarding,
+    /// The digest of the users when scans and watches were last checked against them.
+    pub(super) checked_users: u64,
+    pub(crate) cached: CachedWrites,
+    pub(super) callers: BTreeMap<ClientId, Rc<Caller>>,
+    pub audit: Audit,
+    pub(super) replies: Vec<AddressedReply>,
+    page_bytes_max: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Deferred {
+    pub(super) account: Rc<Account>,
+    pub(super) writes: VecDeque<(RequestId, Vec<u8>, Option<Since>)>,
+    pub(super) reads: Vec<WaitingRead>,
+}
+
+impl Requests {
+    pub(crate) fn new(page_bytes_max: usize, seed: u64) -> Requests {
+        Requests {
+            writes: WaitingWrites::default(),
+            reads: WaitingReads::default(),
+            scans: Scans::new(page_bytes_max),
+            backups: Backups::default(),
+            watches: Watches::new(seed),
+            staleness: Staleness::default(),
+            operators: WaitingOperators::default(),
+            parked: Vec::new(),
+            deferred: BTreeMap::new(),
+            shares: Shares::default(),
+            forwarding: Forwarding::new(seed),
+            checked_users: 0,
+            cached: CachedWrites::default(),
+            callers: BTreeMap::new(),
+            audit: Audit::default(),
+            replies: Vec::new(),
+            page_bytes_max,
+        }
+    }
+
+    /// Whether there are new reads, or a reply can be made or sent.
+    pub(crate) fn has_work(&self, now_us: u64) -> bool {
+        !self.replies.is_empty()
+            || self.reads.has_work()
+            || self.watches.is_due(now_us)
+            || self.forwarding.has_work()
+            || self.audit.has_records()
+    }
+
+    pub(crate) fn take_replies(&mut self) -> Vec<AddressedReply> {
+        std::mem::take(&mut self.replies)
+    }
+
+    /// Adds the replies of clients that waited for this entry. A write of keys that were claimed for a cache just before it goes into the log once more, later.
+    pub(crate) fn applied(&mut self, applied: &Applied, entry: &[u8]) {
+        self.audit.applied(applied);
+        let written = match applied.change {
+            Change::Write(call, result) => Some((call, reply_to(result))),
+            _ => None,
+        };
+        self.writes.applied(applied.entry.index, written, |request, reply| match reply {
+            Reply::Busy { .. } => self.cached.refused(request, as_requested(entry)),
+            reply => self.replies.push((request, reply)),
+        });
+        self.replies.extend(self.operators.applied(applied.entry.index, matches!(applied.change, Change::Members | Change::Level)));
+    }
+
+    /// Entries up to `applied` are applied, or a snapshot has replaced the state: makes reads of the watches that are due. `claims` have got their lock or
+    /// ended.
+    pub(crate) fn serve_watches(&mut self, history: &History, claims: &[ClaimId], applied: Index, now_us: u64) {
+        self.watches.applied(history, applied);
+        claims.iter().for_each(|claim| self.watches.claim_changed(claim));
+        while let Some(read) = self.watches.pop_due(now_us) {
+            self.reads.wait_for_room(read);
+        }
+    }
+
+    /// This node no longer leads. Clients with pending writes are told at once, not only when the next entry comes.
+    pub(crate) fn leadership_lost(&mut self, not_leader: &Reply) {
+        self.watches.leadership_lost();
+        self.replies.extend(self.cached.leadership_lost().map(|request| (request, not_leader.clone())));
+        self.replies.extend(self.writes.leadership_lost());
+        self.replies.extend(self.operators.leadership_lost());
+    }
+
+    /// The confirmed indexes may never be applied here.
+    pub(crate) fn leader_changed(&mut self, not_leader: &Reply) {
+        self.replies.extend(self.reads.fail_confirmed().into_iter().map(|request| (request, not_leader.clone())));
+    }
+
+    /// Raft has determined the indexes of some reads, and cannot confirm others.
+    pub(crate) fn confirmed(&mut self, reads: Vec<(ReadId, Index)>, failed: Vec<ReadId>, not_leader: &Reply) {
+        for (batch, index) in reads {
+            self.reads.confirmed(batch, index);
+        }
+        failed.into_iter().for_each(|batch| self.fail_reads(batch, not_leader));
+    }
+
+    pub(super) fn fail_reads(&mut self, batch: ReadId, reply: &Reply) {
+        self.replies.extend(self.reads.failed(batch).into_iter().map(|request| (request, reply.clone())));
+    }
+
+    /// A snapshot has replaced the state, so scans of the old one cannot continue.
+    pub(crate) fn state_replaced(&mut self, applied: Index) {
+        self.audit.skip_to(applied);
+        self.scans = Scans::new(self.page_bytes_max);
+        self.backups = Backups::default();
+    }
+
+    pub(super) fn deferred_of(&mut self, account: &Rc<Account>) -> &mut Deferred {
+        self.deferred.entry(account.id).or_insert_with(|| Deferred { account: Rc::clone(account), ..Deferred::default() })
+    }
+
+    /// The entry at `index` has changed the size of the data. That counts for its user while memory is short.
+    pub(crate) fn count_growth(&self, index: Index, [before, after]: [u64; 2], max: u64) {
+        if let Some(account) = self.writes.account_at(index) {
+            let shared = after.saturating_sub(unshared_bytes(max));
+            account.growth_bytes.update(|own| (own + after).saturating_sub(before).min(shared));
+        }
+    }
+}
+
+fn reply_to(result: WriteResult) -> Reply {
+    match result {
+        WriteResult::Ran(written) | WriteResult::Repeated(written) => Reply::Written(written),
+        WriteResult::Cached => Reply::Busy { reason: BusyReason::Unwanted },
+        WriteResult::SessionExpired => Reply::SessionExpired,
+        WriteResult::OutOfWindow => Reply::Rejected { reason: RejectedReason::Sequence },
+    }
+}
+
+/// Keys have no owner, so most of the memory for data is first come, first served. Only the rest is divided like any other resource.
+fn unshared_bytes(max: u64) -> u64 {
+    max - max / 8
+}
+
+/// Whether a write of this user may take the data to `data_bytes`, of `max`.
+pub(super) fn may_grow(account: &Account, data_bytes: u64, max: u64) -> bool {
+    let shared = data_bytes.saturating_sub(unshared_bytes(max));
+    let own = (account.growth_bytes.get() + account.held(Resource::Requests) as u64).min(shared);
+    if account.is_limited() { is_within_share(own, shared, max - unshared_bytes(max)) } else { data_bytes <= max }
+}
+
+/// The write in an entry, as its client has sent it.
+fn as_requested(entry: &[u8]) -> Vec<u8> {
+    let (_, call, op) = Command::decode(payload(entry)).ok().and_then(Command::into_write).expect("it was applied as a write");
+    let mut command = Vec::new();
+    wire::encode_write(&call, &op, &mut command);
+    command
+}
+
+/// The work of making and sending a reply.
+pub(crate) fn reply_work(reply: &Reply) -> usize {
+    STEP_WORK
+        + match reply {
+            Reply::Value { value: Some(value), .. } | Reply::StaleValue { value: Some(value), .. } => value.value.len(),
+            Reply::Page(page) => page.items.iter().map(|item| 4 * STEP_WORK + item.key.len() + item.value.len()).sum(),
+            Reply::Changes { changes, .. } => changes.iter().map(|change| 4 * STEP_WORK + change.key.len() + change.value.len()).sum(),
+            Reply::Locks { claims, .. } => claims.iter().map(|claim| REQUEST_WORK + claim.name.len()).sum(),
+            Reply::Leases { leases, .. } => leases.len() * REQUEST_WORK,
+            Reply::Caller { user: Some(user), .. } => user.grants.iter().map(|grant| 4 * STEP_WORK + grant.prefix.len()).sum(),
+            Reply::Status(_) => 16 * REQUEST_WORK,
+            _ => 0,
+        }
+}

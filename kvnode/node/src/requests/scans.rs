@@ -1,0 +1,264 @@
+//! Open scans. Each has a frozen view of the keys, and is read page by page as its client requests. An idle scan costs only its view, and is closed
+//! after a while.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use raft::CoverageMarks;
+use wire::{Item, Page, Reply};
+
+use crate::limits::{Bounds, CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
+use crate::replica::clock::ClusterClock;
+use crate::requests::reads::Range;
+use crate::requests::request_id::{Caller, ClientId, RequestId};
+use crate::requests::shares::{Hold, Resource};
+use crate::state::keyspace::Keyspace;
+use crate::state::views::ViewId;
+
+/// Scans by the id of their view.
+pub(crate) struct Scans {
+    open: BTreeMap<ViewId, Scan>,
+    page_bytes_max: usize,
+    coverage: CoverageMarks,
+}
+
+struct Scan {
+    client: ClientId,
+    caller: Rc<Caller>,
+    _place: Hold,
+    range: Range,
+    /// Keys still to return; `None`: no limit.
+    left: Option<u64>,
+    age_ms: Option<u64>,
+    last_used_us: u64,
+}
+
+/// Bytes of an item in a page besides its key and value.
+const ITEM_OVERHEAD: usize = 24;
+
+impl Scans {
+    pub(crate) fn new(page_bytes_max: usize) -> Scans {
+        Scans { open: BTreeMap::new(), page_bytes_max, coverage: CoverageMarks::default() }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Whether this client may open another scan.
+    pub(crate) fn may_open(&self, client: ClientId) -> bool {
+        self.open.values().filter(|scan| scan.client == client).count() < CLIENT_SCANS_MAX
+    }
+
+    /// Opens a scan of the keys as they are now, at `position`. Returns the first page.
+    pub(crate) fn open(
+        &mut self,
+        keyspace: &mut Keyspace,
+        position: raft::Index,
+        request: &RequestId,
+        range: &Range,
+        age_ms: Option<u64>,
+        clock: &ClusterClock,
+    ) -> Reply {
+        let id = keyspace.open_view(position, &range.from, range.to.as_deref());
+        if request.account().is_limited() {
+            keyspace.set_view_owner(id, request.account().id);
+        }
+        let (client, caller, place) = (request.client, Rc::clone(&request.caller), request.account().hold(Resource::Scans, 1));
+        if !range.keys_only {
+            keyspace.check_view(id, range.from.is_empty() && range.to.is_none() && range.limit.is_none());
+        }
+        self.open.insert(
+            id,
+            Scan { client, caller, _place: place, range: range.clone(), left: range.limit, age_ms, last_used_us: clock.now_us },
+        );
+        self.next(keyspace, client, id.0, clock)
+    }
+
+    /// The open scans.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ViewId, &Caller, &Range)> {
+        self.open.iter().map(|(id, scan)| (*id, &*scan.caller, &scan.range))
+    }
+
+    /// The next page. A scan can only be read by the client that opened it.
+    pub(crate) fn next(&mut self, keyspace: &mut Keyspace, client: ClientId, scan: u64, clock: &ClusterClock) -> Reply {
+        let id = ViewId(scan);
+        let Some(open) = self.open.get_mut(&id).filter(|open| open.client == client) else { return Reply::ScanLost };
+        open.last_used_us = clock.now_us;
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let (keys_only, page_bytes_max) = (open.range.keys_only, self.page_bytes_max);
+        let left = &mut open.left;
+        let slice = keyspace.read_view(id, *left != Some(0), |key, slot, leases| {
+            let value = if keys_only { Vec::new() } else { slot.value.to_vec() };
+            bytes += ITEM_OVERHEAD + key.len() + value.len();
+            let lease = slot.lease.map(|lease| leases.of_key(lease, clock.now_ms()));
+            items.push(Item { key: key.to_vec(), value, version: slot.version, modified: slot.modified, lease });
+            if let Some(left) = left {
+                *left -= 1;
+            }
+            bytes < page_bytes_max && *left != Some(0)
+        });
+        let Some(slice) = slice else {
+            self.coverage.mark("a slow scan has lost its view");
+            self.open.remove(&id);
+            return Reply::ScanLost;
+        };
+        let last = slice.is_last || open.left == Some(0);
+        let age_ms = open.age_ms;
+        if last {
+            self.close(keyspace, id);
+        }
+        Reply::Page(Page { scan, position: slice.position, age_ms, last, items })
+    }
+
+    /// Moves the coverage marks hit since the last call to `out`.
+    pub(crate) fn take_coverage(&mut self, out: &mut Vec<&'static str>) {
+        self.coverage.take(out);
+    }
+
+    /// The client has disconnected.
+    pub(crate) fn client_gone(&mut self, keyspace: &mut Keyspace, client: ClientId) {
+        self.close_all(keyspace, |scan| scan.client == client);
+    }
+
+    /// Closes scans whose client has requested nothing for too long. One that keeps many old values loses its view sooner.
+    pub(crate) fn close_idle(&mut self, keyspace: &mut Keyspace, bounds: &Bounds, now_us: u64) {
+        for (id, scan) in &self.open {
+            if now_us.saturating_sub(scan.last_used_us) > bounds.scan_stall_us && keyspace.views().kept_bytes(*id) > bounds.view_bytes_max {
+                keyspace.close_view(*id);
+            }
+        }
+        self.close_all(keyspace, |scan| now_us.saturating_sub(scan.last_used_us) > SCAN_IDLE_US_MAX);
+    }
+
+    fn close_all(&mut self, keyspace: &mut Keyspace, is_over: impl Fn(&Scan) -> bool) {
+        let over: Vec<ViewId> = self.open.iter().filter(|(_, scan)| is_over(scan)).map(|(id, _)| *id).collect();
+        for id in over {
+            self.close(keyspace, id);
+        }
+    }
+
+    pub(crate) fn close(&mut self, keyspace: &mut Keyspace, id: ViewId) {
+        self.open.remove(&id);
+        keyspace.close_view(id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::Index;
+    use wire::command::Op;
+
+    use super::*;
+    use crate::limits::PAGE_BYTES_MAX;
+
+    const ME: ClientId = ClientId(1);
+    const CLOCK: ClusterClock = ClusterClock { last_entry_ms: 0, last_entry_at_us: 0, now_us: 0 };
+
+    fn keyspace(keys: usize, value: &[u8]) -> Keyspace {
+        let mut keyspace = Keyspace::default();
+        for n in 0..keys {
+            keyspace.apply(Index(n as u64 + 1), 0, &Op::Put { key: format!("k{n:05}").as_bytes(), value });
+        }
+        keyspace
+    }
+
+    fn all(limit: Option<u64>) -> Range {
+        Range { from: b"k"[..].into(), to: None, keys_only: false, limit }
+    }
+
+    fn page(reply: Reply) -> Page {
+        let Reply::Page(page) = reply else { panic!("{reply:?}") };
+        page
+    }
+
+    #[test]
+    fn pages_are_bounded_and_complete() {
+        let mut keyspace = keyspace(1000, &[7; 1000]);
+        let mut scans = Scans::new(PAGE_BYTES_MAX);
+        let mut got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK));
+        let (scan, mut keys, mut pages) = (got.scan, got.items.len(), 1);
+        while !got.last {
+            assert!(got.items.len() <= PAGE_BYTES_MAX / 1000 + 1);
+            got = page(scans.next(&mut keyspace, ME, scan, &CLOCK));
+            assert_eq!(got.position, Index(1000));
+            keys += got.items.len();
+            pages += 1;
+        }
+        assert_eq!(keys, 1000);
+        assert!(pages > 3);
+        assert_eq!(scans.next(&mut keyspace, ME, scan, &CLOCK), Reply::ScanLost, "it is over");
+        assert_eq!(keyspace.views().count(), 0);
+    }
+
+    #[test]
+    fn a_limit_is_kept_across_pages_and_frees_the_view() {
+        let mut keyspace = keyspace(1000, &[7; 1000]);
+        let mut scans = Scans::new(PAGE_BYTES_MAX);
+        for limit in [0, 1, 300, 999, 1000, 1001] {
+            let mut got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(Some(limit)), None, &CLOCK));
+            let mut keys = got.items.len();
+            while !got.last {
+                got = page(scans.next(&mut keyspace, ME, got.scan, &CLOCK));
+                keys += got.items.len();
+            }
+            assert_eq!(keys as u64, limit.min(1000));
+            assert_eq!(keyspace.views().count(), 0);
+        }
+    }
+
+    #[test]
+    fn a_scan_belongs_to_its_client_and_ends_on_disconnect_or_after_a_timeout() {
+        let mut keyspace = keyspace(1000, &[7; 1000]);
+        let mut scans = Scans::new(PAGE_BYTES_MAX);
+        let got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK));
+        assert_eq!(scans.next(&mut keyspace, ClientId(2), got.scan, &CLOCK), Reply::ScanLost);
+        scans.client_gone(&mut keyspace, ME);
+        assert_eq!(scans.next(&mut keyspace, ME, got.scan, &CLOCK), Reply::ScanLost);
+        scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK);
+        scans.close_idle(&mut keyspace, &Bounds::default(), SCAN_IDLE_US_MAX);
+        assert_eq!(keyspace.views().count(), 1);
+        scans.close_idle(&mut keyspace, &Bounds::default(), SCAN_IDLE_US_MAX + 1);
+        assert_eq!(keyspace.views().count(), 0);
+    }
+
+    #[test]
+    fn a_scan_that_keeps_many_old_values_is_lost_only_if_it_stalls() {
+        let (mut keyspace, mut scans) = (keyspace(10, &[7; 1000]), Scans::new(1));
+        let bounds = Bounds { view_bytes_max: 1000, ..Bounds::default() };
+        let scan = page(scans.open(&mut keyspace, Index(10), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
+        keyspace.delete_some(Index(11), b"k", 10);
+        for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)] {
+            scans.close_idle(&mut keyspace, &bounds, idle_us);
+            assert_eq!(scans.next(&mut keyspace, ME, scan, &CLOCK) == Reply::ScanLost, is_lost);
+        }
+    }
+
+    #[test]
+    fn a_scan_of_a_replaced_state_is_lost_and_not_confused_with_a_later_scan() {
+        let (mut old, mut scans) = (keyspace(1000, &[7; 1000]), Scans::new(PAGE_BYTES_MAX));
+        let lost = page(scans.open(&mut old, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
+        let (mut new, mut scans) = (keyspace(1000, &[8; 1000]).replacing(&old), Scans::new(PAGE_BYTES_MAX));
+        let later = page(scans.open(&mut new, Index(1001), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
+        assert_eq!(scans.next(&mut new, ME, lost, &CLOCK), Reply::ScanLost);
+        assert_eq!(page(scans.next(&mut new, ME, later, &CLOCK)).position, Index(1001));
+    }
+
+    #[test]
+    fn open_scans_are_limited_per_client() {
+        let mut keyspace = keyspace(1000, &[7; 1000]);
+        let mut scans = Scans::new(PAGE_BYTES_MAX);
+        let mut open = 0;
+        while open < 2 * CLIENT_SCANS_MAX {
+            let client = ClientId((open / CLIENT_SCANS_MAX) as u64);
+            assert!(scans.may_open(client), "{open} are open");
+            scans.open(&mut keyspace, Index(1000), &RequestId::of(client.0), &all(None), None, &CLOCK);
+            open += 1;
+            assert_eq!(scans.may_open(client), open % CLIENT_SCANS_MAX != 0, "{open} are open");
+        }
+        scans.client_gone(&mut keyspace, ClientId(0));
+        assert!(scans.may_open(ClientId(1000)) && scans.may_open(ClientId(0)));
+        assert!(!scans.may_open(ClientId(1)));
+    }
+}

@@ -1,0 +1,282 @@
+//! Each user's share of what a node has: memory, places in tables, and time.
+//!
+//! **Memory and places.** A user gets more of a resource only while it holds less than is still free (dynamic thresholds, Choudhury and Hahne 1998). So one
+//! user gets half at most, the next one half of the rest, and a user who holds nothing always gets something. The last eighth is for admins. Without users
+//! all clients are one admin.
+//!
+//! **Time.** Work is counted in units of about one copied byte. In a turn of the event loop, a user's requests are handled only up to a limit. A user who has
+//! lately caused more than twice the work of another active one is *heavy*. It has a lower limit, and after a busy turn it rests for twice as long.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+
+use crate::limits::{
+    AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX, SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX,
+    WATCHES_BYTES_MAX, WATCHES_MAX,
+};
+
+/// The work for a request, or for a key that is written, besides its bytes.
+pub const REQUEST_WORK: usize = 256;
+/// The work of looking at one item of a table.
+pub(crate) const STEP_WORK: usize = 16;
+
+/// A user's work in a turn: some milliseconds.
+const TURN_WORK_MAX: usize = 1 << 20;
+/// The same for a heavy user. A turn with half of this is a busy one.
+const HEAVY_TURN_WORK_MAX: usize = 32 << 10;
+/// A user is active for this long after a request or a reply.
+const ACTIVE_US: u64 = 2_000;
+/// Recent work counts half after this time. It is also the longest rest, and the longest time that a pending request makes its user active.
+const RECENT_US: u64 = 50_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Resource {
+    /// Pending requests that need a leader.
+    Requests,
+    /// Those that need none. They must work while the others wait.
+    LocalReads,
+    Watches,
+    /// Writes that wait for the end of a cache.
+    CachedWrites,
+    Forwarded,
+    Scans,
+    /// Lines for the audit log.
+    Audit,
+    Connections,
+    /// Requests that have arrived in part.
+    Input,
+    /// Unsent replies.
+    Output,
+}
+
+type Amounts = [Cell<usize>; Resource::Output as usize + 1];
+
+impl Resource {
+    /// The amount that there is, and the least that one holder is counted with. So one limit covers both their memory and their number.
+    fn limits(self) -> (usize, usize) {
+        let of = |bytes_max, count_max| (bytes_max, bytes_max / count_max);
+        match self {
+            Resource::Requests | Resource::LocalReads => of(WAITING_BYTES_MAX, WAITING_MAX),
+            Resource::Watches => of(WATCHES_BYTES_MAX, WATCHES_MAX),
+            Resource::CachedWrites => of(CACHED_BYTES_MAX, CACHED_WRITES_MAX),
+            Resource::Forwarded => of(FORWARDED_BYTES_MAX, FORWARDED_MAX),
+            Resource::Scans => (SCANS_MAX, 1),
+            Resource::Audit => (AUDIT_BYTES_MAX, 0),
+            Resource::Connections | Resource::Input | Resource::Output => (usize::MAX, 0), // the server knows how much there is
+        }
+    }
+}
+
+/// The rule for a user who is not an admin. `total` includes `own`.
+pub(crate) fn is_within_share(own: u64, total: u64, max: u64) -> bool {
+    own + total < max - max / 8
+}
+
+/// What one user holds and has done.
+#[derive(Default)]
+pub struct Account {
+    /// 0 for the account of a cluster without users.
+    pub id: u64,
+    is_limited: Cell<bool>,
+    held: Amounts,
+    totals: Rc<Amounts>,
+    /// By how many bytes its writes have grown the data since memory became short.
+    pub(crate) growth_bytes: Cell<u64>,
+    pace: RefCell<Pace>,
+}
+
+#[derive(Default)]
+struct Pace {
+    turn_work: usize,
+    recent_work: usize,
+    /// When it last caused work.
+    worked_us: u64,
+    is_active: bool,
+    is_heavy: bool,
+    rests_until_us: Option<u64>,
+}
+
+impl Account {
+    /// Whether it is not an admin.
+    pub fn is_limited(&self) -> bool {
+        self.is_limited.get()
+    }
+
+    pub fn held(&self, resource: Resource) -> usize {
+        self.held[resource as usize].get()
+    }
+
+    /// Whether it may take more.
+    pub(crate) fn has_room(&self, resource: Resource) -> bool {
+        self.has_room_of(resource, resource.limits().0)
+    }
+
+    /// The same if there is `max` for all users together.
+    pub fn has_room_of(&self, resource: Resource, max: usize) -> bool {
+        let total = self.totals[resource as usize].get();
+        if self.is_limited() { is_within_share(self.held(resource) as u64, total as u64, max as u64) } else { total < max }
+    }
+
+    /// Takes an amount, whether there is room or not.
+    pub fn hold(self: &Rc<Self>, resource: Resource, amount: usize) -> Hold {
+        let mut hold = Hold { account: Rc::clone(self), resource, amount: 0 };
+        hold.resize(amount.max(resource.limits().1));
+        hold
+    }
+
+    pub(crate) fn try_hold(self: &Rc<Self>, resource: Resource, amount: usize) -> Option<Hold> {
+        self.has_room(resource).then(|| self.hold(resource, amount))
+    }
+
+    /// Whether more of its requests are handled in this turn. Once false, it stays so until the turn ends.
+    pub fn may_work(&self) -> bool {
+        let pace = self.pace.borrow();
+        pace.rests_until_us.is_none() && pace.turn_work < if pace.is_heavy { HEAVY_TURN_WORK_MAX } else { TURN_WORK_MAX }
+    }
+}
+
+/// An amount of a resource, which is freed when this is dropped. A clone holds as much again.
+pub struct Hold {
+    pub account: Rc<Account>,
+    resource: Resource,
+    amount: usize,
+}
+
+impl Hold {
+    pub fn amount(&self) -> usize {
+        self.amount
+    }
+
+    pub fn resize(&mut self, amount: usize) {
+        for amounts in [&self.account.held, &self.account.totals] {
+            amounts[self.resource as usize].update(|held| held - self.amount + amount);
+        }
+        self.amount = amount;
+    }
+}
+
+impl Clone for Hold {
+    fn clone(&self) -> Hold {
+        self.account.hold(self.resource, self.amount)
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl fmt::Debug for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {:?}", self.amount, self.resource)
+    }
+}
+
+/// The accounts of all users.
+#[derive(Default)]
+pub struct Shares {
+    /// For all clients while there are no users.
+    pub common: Rc<Account>,
+    by_name: BTreeMap<String, Rc<Account>>,
+    last_id: u64,
+    active: RefCell<Vec<Rc<Account>>>,
+}
+
+impl Shares {
+    pub(crate) fn account(&mut self, name: &str, is_admin: bool) -> Rc<Account> {
+        let account = self.by_name.get(name).cloned().unwrap_or_else(|| {
+            self.last_id += 1;
+            let new = Rc::new(Account { id: self.last_id, totals: Rc::clone(&self.common.totals), ..Account::default() });
+            self.by_name.insert(name.to_owned(), Rc::clone(&new));
+            new
+        });
+        account.is_limited.set(!is_admin);
+        account
+    }
+
+    /// Forgets removed users. What they hold still counts.
+    pub(crate) fn retain(&mut self, is_user: impl Fn(&str) -> bool) {
+        self.by_name.retain(|name, _| is_user(name));
+    }
+
+    /// Counts work that a user has caused.
+    pub fn charge(&self, account: &Rc<Account>, work: usize) {
+        if account.id != 0 {
+            let mut pace = account.pace.borrow_mut();
+            pace.turn_work += work;
+            if !std::mem::replace(&mut pace.is_active, true) {
+                self.active.borrow_mut().push(Rc::clone(account));
+            }
+        }
+    }
+
+    /// A turn that has taken `took_us` ends now. Decides who may work in the next.
+    pub(crate) fn end_turn(&mut self, took_us: u64, now_us: u64) {
+        let active = self.active.get_mut();
+        active.retain(|account| {
+            let pace = &mut *account.pace.borrow_mut();
+            if pace.turn_work > 0 || pace.rests_until_us.is_some() {
+                let halvings = (now_us / RECENT_US).saturating_sub(pace.worked_us / RECENT_US).min(31);
+                (pace.recent_work, pace.worked_us) = ((pace.recent_work >> halvings) + pace.turn_work, now_us);
+            }
+            pace.is_active = now_us <= pace.worked_us + if account.held(Resource::Requests) > 0 { RECENT_US } else { ACTIVE_US };
+            pace.is_active
+        });
+        let lightest = active.iter().map(|account| account.pace.borrow().recent_work).min().unwrap_or(0);
+        for account in active {
+            let pace = &mut *account.pace.borrow_mut();
+            pace.is_heavy = pace.recent_work > 2 * lightest;
+            if std::mem::take(&mut pace.turn_work) >= HEAVY_TURN_WORK_MAX / 2 {
+                pace.rests_until_us = Some((pace.rests_until_us.unwrap_or(0).max(now_us) + 2 * took_us).min(now_us + RECENT_US));
+            }
+            pace.rests_until_us.take_if(|until_us| !pace.is_heavy || *until_us <= now_us);
+        }
+    }
+
+    /// When the next rest ends.
+    pub(crate) fn next_us(&self) -> Option<u64> {
+        self.active.borrow().iter().filter_map(|account| account.pace.borrow().rests_until_us).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_user_gets_half_of_what_is_left_and_admins_get_the_rest() {
+        let mut shares = Shares::default();
+        let mut take_all = |name: &str| {
+            let account = shares.account(name, name == "admin");
+            std::iter::from_fn(|| account.try_hold(Resource::Scans, 1)).collect::<Vec<_>>()
+        };
+        let held = ["a", "b", "c", "a", "d", "e", "f", "g", "h", "i", "admin"].map(&mut take_all);
+        assert_eq!(held.each_ref().map(Vec::len), [112, 56, 28, 0, 14, 7, 4, 2, 1, 0, 32]);
+        drop(held);
+        assert_eq!(take_all("admin").len(), SCANS_MAX);
+    }
+
+    #[test]
+    fn a_heavy_user_rests_only_while_another_is_active() {
+        let mut shares = Shares::default();
+        let [heavy, light] = ["heavy", "light"].map(|name| shares.account(name, false));
+        shares.charge(&heavy, TURN_WORK_MAX);
+        assert!(!heavy.may_work());
+        shares.end_turn(500, 500);
+        assert!(heavy.may_work(), "it is alone");
+
+        shares.charge(&heavy, TURN_WORK_MAX);
+        shares.charge(&light, REQUEST_WORK);
+        shares.end_turn(500, 1_000);
+        assert_eq!((heavy.may_work(), light.may_work(), shares.next_us()), (false, true, Some(2_000)));
+        shares.end_turn(10, 2_000);
+        assert!(heavy.may_work());
+
+        shares.charge(&heavy, TURN_WORK_MAX);
+        shares.end_turn(5_000, 7_000);
+        assert!(heavy.may_work(), "the other has left");
+    }
+}

@@ -1,0 +1,346 @@
+//! The replicated state: equal on all nodes that have applied the same entries. It knows nothing of roles, clients, disks or sockets.
+//!
+//! Applying never fails: a compare-and-swap that does not find what it expects is a result, the same on every node.
+
+mod caches; // finds the claims of caches that a write concerns
+pub(crate) mod hash; // the hash function of the digest
+pub(crate) mod history; // the latest changes of keys
+pub(crate) mod image; // conversion to and from the content of a snapshot
+pub(crate) mod key; // a key that is quick to compare
+pub(crate) mod keyspace; // keys, and what writes do to them
+mod leaf; // adjacent keys and values in one piece of memory
+pub(crate) mod leases; // leases, and which keys belong to them
+pub(crate) mod locks; // named locks and their queues
+mod map; // the ordered map of keys
+mod member_change; // the members after a change
+pub(crate) mod members; // members, and what they have announced
+mod separators; // finds the leaf of a key
+mod session_map; // finds a session by its id
+pub(crate) mod sessions; // makes a repeated call run only once
+mod slot; // the value, version and lease of a key
+mod sorted_keys; // a list of keys that is quick to search
+pub(crate) mod users; // users and their roles
+pub(crate) mod views; // a map as of one position, read in slices
+
+use data::SnapshotMeta;
+use keyspace::Keyspace;
+use members::Members;
+use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId};
+use sessions::{Admission, Sessions};
+use users::Users;
+use wire::client::{Value, WriteOutcome, Written};
+use wire::command::{CallId, ClusterLevel, Command, Op};
+use wire::{Author, Holder, LeaseStatus, LockClaim};
+
+use crate::error::NodeError;
+use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
+
+pub struct State {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) sessions: Sessions,
+    pub members: Members,
+    pub users: Users,
+    pub(crate) level: ClusterLevel,
+    /// The last applied entry, and its cluster time.
+    pub(crate) position: SnapshotMeta,
+    /// The next entry is applied in part: it has deleted this many keys.
+    deleted: Option<u64>,
+    deleted_keys_max: usize,
+    /// Keys of a replaced state, to be freed.
+    retired: Option<Keyspace>,
+}
+
+impl Default for State {
+    fn default() -> State {
+        State {
+            keyspace: Keyspace::default(),
+            sessions: Sessions::default(),
+            members: Members::default(),
+            users: Users::default(),
+            level: ClusterLevel::first(),
+            position: SnapshotMeta::default(),
+            deleted: None,
+            deleted_keys_max: DELETED_PER_TURN,
+            retired: None,
+        }
+    }
+}
+
+/// An applied entry and its effect. Replies, the audit log and the apply trace use these, in log order. Watches read the keyspace's `history` instead, and
+/// waiting claims use `Locks::take_changed`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Applied {
+    pub entry: EntryId,
+    pub change: Change,
+}
+
+/// The effect of an entry, the same on every node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// No key was written. Leases and the claims of caches may have ended.
+    Nothing,
+    /// The membership has changed.
+    Members,
+    /// A member has announced another disk or address.
+    Member(NodeId),
+    /// The level of the cluster was raised or pinned.
+    Level,
+    /// A client's write. It may not have run: see the result.
+    Write(CallId, WriteResult),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WriteResult {
+    Ran(Written),
+    /// It had run before, with this result.
+    Repeated(Written),
+    /// A client has claimed a key for its cache, so it did not run. The same call may run later.
+    Cached,
+    /// Its session was evicted, so it did not run.
+    SessionExpired,
+    /// Its number was answered long ago, or is too far ahead, or its session is another user's, so it did not run.
+    OutOfWindow,
+}
+
+impl State {
+    /// Continues at a position that is above all positions and versions so far. Sessions, locks and the claims of caches end.
+    pub fn renumber(&mut self, position: Index) {
+        self.keyspace.renumber(position);
+        // Sessions of the old cluster are refused. Those of new clients are born at `position` or later.
+        self.sessions = Sessions::with_horizon(position.prev());
+        self.position.last.index = position;
+    }
+
+    /// With these limits. The history of its keys begins here.
+    pub(crate) fn bounded(self, bounds: Bounds) -> State {
+        let mut keyspace = self.keyspace.bounded(self.position.last.index, bounds);
+        keyspace.history.divide(self.position.last.index, self.users.grants());
+        State { keyspace, sessions: self.sessions.bounded(bounds), deleted_keys_max: bounds.deleted_keys_max, ..self }
+    }
+
+    /// Replaces this state with that of a snapshot. The old keys are freed gradually by `free_some`. Views of the old state are closed.
+    pub(crate) fn replace(&mut self, installed: State, bounds: Bounds) {
+        let installed = installed.bounded(bounds);
+        let old = std::mem::replace(self, State { keyspace: installed.keyspace.replacing(&self.keyspace), ..installed });
+        self.retired = Some(old.keyspace);
+    }
+
+    /// Frees some keys of a replaced state, and old values of closed views.
+    pub(crate) fn free_some(&mut self) {
+        self.keyspace.free_old_values(FREED_KEYS_PER_TICK);
+        self.retired.take_if(|retired| !retired.drop_some(FREED_KEYS_PER_TICK));
+    }
+
+    /// Fails once a read has found that memory has changed by itself. Call it before anything that was read leaves the node.
+    pub(crate) fn check_memory(&self) -> Result<(), NodeError> {
+        if self.keyspace.is_rotten() { Err(NodeError::Memory) } else { Ok(()) }
+    }
+
+    /// Whether the next entry is applied in part. Then nothing may be read.
+    pub fn is_partial(&self) -> bool {
+        self.deleted.is_some()
+    }
+
+    /// Applies the next entry. `entry` is its header and payload. `None`: a part of it is applied; call it again.
+    pub(crate) fn apply(&mut self, index: Index, entry: &[u8]) -> Result<Option<Applied>, NodeError> {
+        assert_eq!(index, self.position.last.index.next(), "entries are applied in the order of the log");
+        let header = EntryHeader::decode(entry).map_err(|_| NodeError::Entry { index })?;
+        let unreadable = |error| NodeError::Command { index, error };
+        if !self.is_partial() {
+            self.keyspace.end_leases(index, header.time_ms);
+        }
+        let change = match header.kind {
+            EntryKind::NoOp => Change::Nothing,
+            EntryKind::Membership => {
+                self.members.set(wire::command::decode_membership(payload(entry)).map_err(unreadable)?);
+                Change::Members
+            }
+            EntryKind::Command => match Command::decode(payload(entry)).map_err(unreadable)? {
+                Command::Announce(announce) => {
+                    let node = announce.node;
+                    self.members.announce(announce);
+                    Change::Member(node)
+                }
+                Command::SetLevel(level) => {
+                    // The leader has checked this before it had applied the entries in front of this one.
+                    if level.level <= self.level.level || self.members.support(level.level) {
+                        self.level.apply(level);
+                    }
+                    Change::Level
+                }
+                Command::Expire => Change::Nothing,
+                Command::EndCaches { tokens } => {
+                    tokens.into_iter().for_each(|token| self.keyspace.end_cache(token));
+                    Change::Nothing
+                }
+                Command::AddAdmin { token } => {
+                    self.users.add_admin(token);
+                    Change::Nothing
+                }
+                command @ (Command::Write { .. } | Command::WriteBy { .. }) => {
+                    let (author, call, op) = command.into_write().expect("it is a write");
+                    let Some(result) = self.run_call(index, header.time_ms, author, &call, &op) else { return Ok(None) };
+                    Change::Write(call, result)
+                }
+            },
+        };
+        let entry = EntryId { index, term: header.term };
+        self.position = SnapshotMeta { last: entry, time_ms: header.time_ms };
+        Ok(Some(Applied { entry, change }))
+    }
+
+    /// Whether the call would run, but a client has claimed a key for its cache.
+    fn is_cached(&self, user: &str, call: &CallId, op: &Op<'_>) -> bool {
+        !self.keyspace.locks.caches.against(op).is_empty() && self.sessions.check(user, call) == Admission::Run
+    }
+
+    /// Runs a call, unless its session forbids that. `None`: a deletion of a prefix is not finished; call it again.
+    fn run_call(&mut self, index: Index, time_ms: u64, author: Author<'_>, call: &CallId, op: &Op<'_>) -> Option<WriteResult> {
+        if !self.is_partial() && self.is_cached(author.user, call, op) {
+            return Some(WriteResult::Cached);
+        }
+        let without_version = |outcome| Written { outcome, version: 0, position: index };
+        let mut written = None;
+        let admission = self.sessions.admit(author.user, call, index, time_ms, || {
+            written = match op {
+                Op::DeletePrefix { prefix } => {
+                    let count = self.keyspace.delete_some(index, prefix, self.deleted_keys_max);
+                    let deleted = self.deleted.unwrap_or(0) + count as u64;
+                    self.deleted = (count == self.deleted_keys_max).then_some(deleted);
+                    self.deleted.is_none().then(|| without_version(WriteOutcome::DeletedMany(deleted)))
+                }
+                Op::User(op) => {
+                    let outcome = self.users.apply(author.user, op);
+                    self.keyspace.history.divide(index, self.users.grants());
+                    Some(without_version(outcome))
+                }
+                op => Some(self.keyspace.apply(index, time_ms, op)),
+            };
+            written
+        });
+        assert!(admission == Admission::Run || !self.is_partial(), "a deletion that has begun is finished");
+        if author != Author::default() && op.has_holder() {
+            self.keyspace.set_holder(index, op, Holder { user: author.user.to_owned(), host: author.host.to_owned(), since_ms: time_ms });
+        }
+        match admission {
+            Admission::Run => written.map(WriteResult::Ran),
+            Admission::Repeated(written) => Some(WriteResult::Repeated(written)),
+            Admission::Expired => Some(WriteResult::SessionExpired),
+            Admission::OutOfWindow | Admission::Foreign => Some(WriteResult::OutOfWindow),
+        }
+    }
+
+    /// An upper bound for the length of a snapshot, apart from members and users. Leases and locks take less than in memory.
+    pub(crate) fn image_len_max(&self) -> u64 {
+        const KEY_RECORD_BYTES: u64 = 32;
+        self.keyspace.data_bytes() - (keyspace::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count() + self.sessions.image_len_max()
+    }
+
+    pub fn last_applied(&self) -> EntryId {
+        self.position.last
+    }
+
+    /// Cluster time of the last applied entry, in milliseconds.
+    pub fn time_ms(&self) -> u64 {
+        self.position.time_ms
+    }
+
+    /// The last applied entry, and a digest of the state, equal on every node.
+    pub fn digest(&self) -> (EntryId, u64) {
+        (self.last_applied(), self.content_digest())
+    }
+
+    /// Covers everything that decides what a write does, and the users.
+    pub(crate) fn content_digest(&self) -> u64 {
+        let digest = self.keyspace.digest().wrapping_add(hash::mix(self.sessions.digest())).wrapping_add(self.users.digest());
+        // All nodes are at the same level after the same entry, so another level may have another digest.
+        if cfg!(feature = "next-level") && self.level.level == wire::LEVEL_MAX { digest.rotate_left(1) } else { digest }
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<Value> {
+        self.keyspace.get(key, self.time_ms())
+    }
+
+    /// All leases, by id.
+    pub fn leases(&self) -> Vec<LeaseStatus> {
+        self.keyspace.leases.list(0, usize::MAX, self.time_ms()).0
+    }
+
+    /// The claims of all locks, by name, those of a lock in order.
+    pub fn claims(&self) -> Vec<LockClaim> {
+        self.keyspace.claims(locks::ClaimId::default(), self.time_ms()).collect()
+    }
+
+    /// The level of the cluster.
+    pub fn level(&self) -> &ClusterLevel {
+        &self.level
+    }
+
+    pub fn session_count(&self) -> u64 {
+        self.sessions.count()
+    }
+}
+
+/// The payload of an encoded entry, without its header.
+pub(crate) fn payload(entry: &[u8]) -> &[u8] {
+    entry.get(raft::ENTRY_HEADER_LEN..).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::command::Announce;
+
+    use super::*;
+    use crate::state::members::tests::{announce, three};
+
+    #[test]
+    fn many_keys_are_deleted_in_slices_by_one_entry() {
+        const COUNT: usize = 2 * DELETED_PER_TURN + 1;
+        let mut state = State::default();
+        let mut apply = |seq: u64, op: Op<'_>| {
+            let call = CallId { session: wire::SessionId(1), birth_index: Index(1), seq, first_unanswered: seq };
+            let mut payload = Vec::new();
+            wire::encode_write(&call, &op, &mut payload);
+            let payload_len = u32::try_from(payload.len()).unwrap();
+            let header = EntryHeader { term: raft::Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
+            let (entry, index) = ([&header.encode()[..], &payload].concat(), state.last_applied().index.next());
+            let mut slices = 1;
+            loop {
+                assert_eq!(state.last_applied().index.next(), index);
+                match state.apply(index, &entry).unwrap() {
+                    Some(applied) => return (slices, applied.change, state.keyspace.key_count()),
+                    None => assert!(state.is_partial()),
+                }
+                slices += 1;
+            }
+        };
+        for n in 1..=COUNT as u64 {
+            apply(n, Op::Put { key: format!("many/{n}").as_bytes(), value: b"v" });
+        }
+        let seq = COUNT as u64 + 1;
+        apply(seq, Op::Put { key: b"many0", value: b"stays" });
+        let (slices, change, left) = apply(seq + 1, Op::DeletePrefix { prefix: b"many/" });
+        let Change::Write(_, WriteResult::Ran(written)) = change else { panic!("{change:?}") };
+        assert_eq!((slices, written.outcome, left), (3, WriteOutcome::DeletedMany(COUNT as u64), 1));
+    }
+
+    #[test]
+    fn the_level_rises_only_if_all_members_support_it_at_that_entry() {
+        let mut state = State { members: three(), ..State::default() };
+        let mut apply = |command: &Command<'_>| {
+            let mut payload = Vec::new();
+            command.encode(&mut payload);
+            let payload_len = u32::try_from(payload.len()).unwrap();
+            let header = EntryHeader { term: raft::Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
+            state.apply(state.last_applied().index.next(), &[&header.encode()[..], &payload].concat()).unwrap();
+            state.level().level
+        };
+        let announced = |id, level| Command::Announce(Announce { level, ..announce(id, id.into()) });
+        let raised = Command::SetLevel(ClusterLevel { level: 2, ..ClusterLevel::first() });
+        (1..=3).for_each(|id| assert_eq!(apply(&announced(id, 2)), 1));
+        apply(&announced(3, 1)); // an older program was installed since the leader has looked
+        assert_eq!(apply(&raised), 1);
+        apply(&announced(3, 2));
+        assert_eq!(apply(&raised), 2);
+    }
+}

@@ -1,0 +1,473 @@
+//! Converts the replicated state to the content of a snapshot, in slices from frozen views, and back. It knows nothing of files or peers.
+//!
+//! Nodes that have applied the same entries produce the same content: users by name, sessions and leases by id, locks by name, keys in byte order, and nothing specific to a node.
+
+use data::SnapshotMeta;
+use wire::image::{HorizonImage, ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len};
+use wire::{LeaseId, User};
+
+use super::State;
+use super::keyspace::Keyspace;
+use super::members::Members;
+use super::sessions::Sessions;
+use super::users::Users;
+use super::views::ViewId;
+use crate::error::{ImageError, TooOld};
+
+const NEVER_DROPPED: &str = "the view of a snapshot is never dropped";
+
+/// The state at one log position, being encoded.
+pub(crate) struct ImageEncoder {
+    /// Until it is written.
+    head: Option<ImageHead>,
+    /// The same.
+    users: Vec<User>,
+    horizons: Vec<HorizonImage>,
+    sessions: Option<ViewId>,
+    leases: Option<ViewId>,
+    locks: Option<ViewId>,
+    keys: ViewId,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SliceStatus {
+    More,
+    End,
+}
+
+impl ImageEncoder {
+    /// Starts with the state as it is now.
+    pub(crate) fn begin(state: &mut State) -> ImageEncoder {
+        let (digest, position) = (state.content_digest(), state.position.last.index);
+        let State { keyspace, sessions, members, users, level, .. } = state;
+        let head = ImageHead {
+            digest,
+            horizon: sessions.horizon(),
+            deleted_version_max: keyspace.deleted_version_max(),
+            session_count: sessions.count(),
+            key_count: keyspace.key_count(),
+            level: level.clone(),
+            formed: members.formed(),
+            members: members.image(),
+            removed: members.removed_image(),
+        };
+        ImageEncoder {
+            head: Some(head),
+            users: users.list(),
+            horizons: sessions.horizons().collect(),
+            sessions: Some(sessions.open_view(position)),
+            leases: Some(keyspace.leases.open_view(position)),
+            locks: Some(keyspace.locks.open_view(position)),
+            keys: keyspace.open_whole(position),
+        }
+    }
+
+    /// Appends about `bytes_max` bytes of content.
+    pub(crate) fn slice(&mut self, state: &mut State, bytes_max: usize, out: &mut Vec<u8>) -> SliceStatus {
+        let end = out.len() + bytes_max;
+        if let Some(head) = self.head.take() {
+            head.encode(out);
+            self.users.drain(..).for_each(|user| user.encode(out));
+            self.horizons.drain(..).for_each(|horizon| horizon.encode(out));
+        }
+        if let Some(view) = self.sessions {
+            let is_read = state.sessions.read_view(view, |user, session| {
+                session.encode(user, out);
+                out.len() < end
+            });
+            if let Some(status) = end_part(&mut self.sessions, is_read) {
+                return status;
+            }
+        }
+        if let Some(view) = self.leases {
+            let is_read = state.keyspace.leases.read_view(view, |lease| {
+                lease.encode(out);
+                out.len() < end
+            });
+            if let Some(status) = end_part(&mut self.leases, is_read) {
+                return status;
+            }
+        }
+        if let Some(view) = self.locks {
+            let is_read = state.keyspace.locks.read_view(view, |claim| {
+                claim.encode(out);
+                out.len() < end
+            });
+            if let Some(status) = end_part(&mut self.locks, is_read) {
+                return status;
+            }
+        }
+        let slice = state.keyspace.read_view(self.keys, out.len() < end, |key, slot, _| {
+            KeyImage { key, value: slot.value, version: slot.version, modified: slot.modified }.encode(slot.lease, out);
+            out.len() < end
+        });
+        if slice.expect(NEVER_DROPPED).is_last { SliceStatus::End } else { SliceStatus::More }
+    }
+
+    /// Memory of the old values that are kept for this image.
+    pub(crate) fn kept_bytes(&self, state: &State) -> usize {
+        state.keyspace.views().kept_bytes(self.keys)
+    }
+
+    /// Frees the views.
+    pub(crate) fn close(self, state: &mut State) {
+        state.keyspace.close_view(self.keys);
+        if let Some(view) = self.sessions {
+            state.sessions.close_view(view);
+        }
+        if let Some(view) = self.leases {
+            state.keyspace.leases.close_view(view);
+        }
+        if let Some(view) = self.locks {
+            state.keyspace.locks.close_view(view);
+        }
+    }
+}
+
+/// Ends a part if all of it was read: then the next one follows. Otherwise returns how the slice ends.
+fn end_part(part: &mut Option<ViewId>, is_read: Option<bool>) -> Option<SliceStatus> {
+    part.take_if(|_| is_read.expect(NEVER_DROPPED));
+    part.map(|_| SliceStatus::More)
+}
+
+/// Builds a state from the content of a snapshot.
+#[derive(Default)]
+pub(crate) struct Loading {
+    /// The highest level that the program supports.
+    level_max: u16,
+    /// The beginning of an incomplete record.
+    partial: Vec<u8>,
+    head: Option<ImageHead>,
+    users: Users,
+    sessions: Sessions,
+    keyspace: Keyspace,
+}
+
+impl Loading {
+    pub(crate) fn new(level_max: u16) -> Loading {
+        Loading { level_max, ..Loading::default() }
+    }
+
+    /// Adds the next piece of content. Only records that span pieces are copied.
+    pub(crate) fn push(&mut self, mut content: &[u8]) -> Result<(), ImageError> {
+        let mut partial = std::mem::take(&mut self.partial);
+        while !partial.is_empty() && !content.is_empty() {
+            let (now, later) = content.split_at(missing_len(&partial).min(content.len()));
+            partial.extend_from_slice(now);
+            partial.drain(..self.add_records(&partial)?);
+            content = later;
+        }
+        partial.extend_from_slice(&content[self.add_records(content)?..]);
+        self.partial = partial;
+        Ok(())
+    }
+
+    /// Adds the complete records at the start of `bytes`, and returns their length.
+    fn add_records(&mut self, bytes: &[u8]) -> Result<usize, ImageError> {
+        let mut at = 0;
+        loop {
+            // This loop is much of the time of a start, so the functions that it calls are inlined.
+            while let Some((image, len)) = decode_unleased_key(&bytes[at..]) {
+                self.add_key(&image, None)?;
+                at += len;
+            }
+            let Some((record, len)) = decode_record(&bytes[at..])? else { return Ok(at) };
+            self.record(record)?;
+            at += len;
+        }
+    }
+
+    /// Adds the next record.
+    pub(crate) fn record(&mut self, record: Record<'_>) -> Result<(), ImageError> {
+        let has_keys = self.keyspace.key_count() > 0;
+        let Keyspace { leases, locks, .. } = &mut self.keyspace;
+        match (record, &self.head) {
+            (Record::Head(head), None) => {
+                TooOld::check(&head.level, self.level_max)?;
+                self.sessions = Sessions::with_horizon(head.horizon);
+                self.head = Some(head);
+                Ok(())
+            }
+            (Record::User(user), Some(_)) if self.sessions.count() == 0 && leases.count() == 0 && !has_keys => {
+                if self.users.restore(user) {
+                    Ok(())
+                } else {
+                    Err(ImageError::Order)
+                }
+            }
+            (Record::Horizon(horizon), Some(_)) if self.sessions.count() == 0 => {
+                self.sessions.restore_horizon(horizon);
+                Ok(())
+            }
+            (Record::Session(user, session), Some(_)) if leases.count() == 0 && !has_keys => match self.sessions.restore(&user, session) {
+                true => Ok(()),
+                false => Err(ImageError::Order),
+            },
+            (Record::Lease(lease), Some(_)) if locks.is_empty() && !has_keys && leases.restore(&lease) => Ok(()),
+            (Record::Claim(claim), Some(_)) if !has_keys && leases.contains(claim.lease) && locks.restore(&claim) => {
+                leases.joined(claim.lease);
+                Ok(())
+            }
+            (Record::Key(lease, image), _) => self.add_key(&image, lease),
+            _ => Err(ImageError::Order),
+        }
+    }
+
+    #[inline(always)]
+    fn add_key(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> Result<(), ImageError> {
+        if self.head.is_some() && self.keyspace.restore(image, lease) { Ok(()) } else { Err(ImageError::Order) }
+    }
+
+    /// All content was added: returns the state at `position`.
+    pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, ImageError> {
+        let Loading { level_max: _, partial, head, mut users, sessions, keyspace } = self;
+        users.update();
+        let counts = (sessions.count(), keyspace.key_count());
+        let found = ImageError::Count { sessions: counts.0, keys: counts.1 };
+        let Some(head) = head.filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts) else {
+            return Err(found);
+        };
+        let members = Members::of_head(&head);
+        let state = State {
+            keyspace: keyspace.with_deleted_version_max(head.deleted_version_max),
+            sessions,
+            members,
+            users,
+            level: head.level,
+            position,
+            ..State::default()
+        };
+        let found = state.content_digest();
+        if found != head.digest {
+            return Err(ImageError::Digest { found, expected: head.digest });
+        }
+        Ok(state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{DiskId, EntryHeader, EntryKind, Index, NodeId, Term};
+    use wire::command::{Announce, CallId, Member, Op, SessionId};
+    use wire::image::SessionImage;
+
+    use super::*;
+
+    impl State {
+        fn with_members() -> State {
+            let mut state = State::default();
+            let member = |id: u64| Member {
+                id: NodeId(id),
+                name: format!("n{id}"),
+                peer_addr: format!("127.0.0.1:1721{id}"),
+                role: wire::MemberRole::Voter,
+            };
+            state.members.set((1..=3).map(member).collect());
+            for id in 1..=3 {
+                state.members.announce(Announce {
+                    node: NodeId(id),
+                    disk_id: DiskId(u128::MAX - u128::from(id)),
+                    client_addr: format!("127.0.0.1:1711{id}"),
+                    peer_addr: format!("127.0.0.1:1721{id}"),
+                    level: 1,
+                    start: raft::Start { number: 1, incarnation: raft::Incarnation(id) },
+                    refused_start: None,
+                });
+            }
+            state.position.last.index = Index(10);
+            state
+        }
+
+        fn write(&mut self, session: u128, seq: u64, op: &Op<'_>) {
+            let index = self.position.last.index.next();
+            let call = CallId { session: SessionId(session), birth_index: Index(9), seq, first_unanswered: seq };
+            let mut command = Vec::new();
+            wire::encode_write(&call, op, &mut command);
+            let header = EntryHeader {
+                term: Term(1),
+                time_ms: index.0,
+                payload_len: u32::try_from(command.len()).unwrap(),
+                kind: EntryKind::Command,
+            };
+            self.apply(index, &[&header.encode()[..], &command].concat()).unwrap();
+        }
+
+        fn put(&mut self, session: u128, seq: u64, key: &str, value: &[u8]) {
+            self.write(session, seq, &Op::Put { key: key.as_bytes(), value });
+        }
+
+        fn take(&mut self, bytes_max: usize, mut between: impl FnMut(&mut State)) -> Vec<u8> {
+            let mut taking = ImageEncoder::begin(self);
+            let mut content = Vec::new();
+            loop {
+                match taking.slice(self, bytes_max, &mut content) {
+                    SliceStatus::More => between(self),
+                    SliceStatus::End => return content,
+                }
+            }
+        }
+    }
+
+    fn load(content: &[u8], piece_len: usize) -> Result<State, ImageError> {
+        let mut loading = Loading::new(wire::LEVEL_MAX);
+        content.chunks(piece_len).try_for_each(|piece| loading.push(piece))?;
+        loading.finish(SnapshotMeta::default())
+    }
+
+    fn state() -> State {
+        let mut state = State::with_members();
+        for n in 0..300_u16 {
+            let value = vec![b'v'; usize::from(n)];
+            state.put(u128::from(n % 40), u64::from(n / 40 + 1), &format!("key {:03}", n * 7 % 300), &value);
+        }
+        for name in ["ann", "bob"] {
+            state.write(u128::from(name.len() as u64) + 40, 1 + u64::from(name == "bob"), &Op::User(wire::UserOp::Add { name }));
+        }
+        state.write(49, 1, &Op::User(wire::UserOp::Grant { name: "bob", role: wire::Role::Write, prefix: b"k" }));
+        for n in 0..20_u128 {
+            let lease = wire::NewLease::Ttl { ttl_ms: 1_000_000 };
+            state.write(50 + n, 1, &Op::PutLeased { key: format!("leased {n}").as_bytes(), expect: None, lease, value: b"v" });
+            state.write(50 + n, 2, &Op::Lease(wire::LeaseOp::Grant { ttl_ms: 2_000_000 }));
+            let name = format!("lock {}", n % 7);
+            state.write(50 + n, 3, &Op::Lock(wire::LockOp::Claim { name: name.as_bytes(), shared: n < 9, lease }));
+        }
+        state
+    }
+
+    #[test]
+    fn a_snapshot_shows_the_state_at_its_start_despite_later_writes() {
+        let mut state = state();
+        let digest = state.content_digest();
+        let quiet = state.take(1 << 20, |_| {});
+        let mut count = 0_u16;
+        let busy = state.take(300, |state| {
+            count += 1;
+            state.put(u128::from(1000 + count), 1, &format!("key {:03}", count * 11 % 300), b"new");
+            state.put(u128::from(count % 40), 100 + u64::from(count), "another", b"new");
+            state.write(u128::from(2000 + count), 1, &Op::Delete { key: format!("key {:03}", 299 - count % 300).as_bytes() });
+            let leases: Vec<wire::LeaseId> = state.leases().iter().map(|lease| lease.lease).collect();
+            let lease = leases[usize::from(count) % leases.len()];
+            let op = if count.is_multiple_of(2) { wire::LeaseOp::Keep { lease } } else { wire::LeaseOp::Grant { ttl_ms: 1_000 } };
+            state.write(u128::from(3000 + count), 1, &Op::Lease(op));
+            if let Some(claim) = state.claims().get(usize::from(count) % 20) {
+                state.write(u128::from(4000 + count), 1, &Op::Lock(wire::LockOp::Release { name: &claim.name, token: claim.token }));
+            }
+            state.write(u128::from(5000 + count), 1, &Op::Lock(wire::LockOp::Claim { name: b"lock 3", shared: true, lease: lease.into() }));
+        });
+        assert!(count > 100, "{count} slices");
+        assert!(busy == quiet, "other bytes than without writers");
+        let image = load(&busy, 1 << 20).unwrap();
+        assert_eq!(image.content_digest(), digest);
+        assert_ne!(state.content_digest(), digest);
+        assert_eq!((image.members.formed(), image.members.image()), (true, state.members.image()));
+    }
+
+    #[test]
+    fn a_loaded_state_gives_the_same_snapshot_byte_for_byte() {
+        let mut state = state();
+        let content = state.take(1 << 20, |_| {});
+        for piece_len in [1, 7, 1000, content.len()] {
+            let mut again = State { position: state.position, ..load(&content, piece_len).unwrap() };
+            assert!(again.take(500, |_| {}) == content);
+            assert_eq!((again.users.list().len(), again.users.list()), (2, state.users.list()));
+            assert_eq!((again.keyspace.data_bytes(), again.leases()), (state.keyspace.data_bytes(), state.leases()));
+            assert_eq!((again.claims().len(), again.claims()), (20, state.claims()));
+        }
+    }
+
+    #[test]
+    fn a_loaded_session_table_decides_like_the_original() {
+        let mut state = state();
+        let content = state.take(1 << 20, |_| {});
+        let image = load(&content, 100).unwrap();
+        for session in 0..41 {
+            for seq in 1..10 {
+                let call = CallId { session: SessionId(session), birth_index: Index(9), seq, first_unanswered: 1 };
+                assert_eq!(image.sessions.check("", &call), state.sessions.check("", &call), "session {session} call {seq}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_recreated_key_repeats_no_version_after_an_installation() {
+        let mut state = state();
+        for seq in 1..=3 {
+            state.put(7000, seq, "key 299", b"made again");
+            state.write(7001, seq, &Op::Delete { key: b"key 299" });
+        }
+        let content = state.take(1 << 20, |_| {});
+        let mut image = load(&content, 100).unwrap();
+        let again = Op::Put { key: b"key 299", value: b"v" };
+        let written = image.keyspace.apply(Index(9999), 0, &again);
+        assert_eq!(written, state.keyspace.apply(Index(9999), 0, &again));
+        assert!(written.version > 3, "{written:?}");
+    }
+
+    #[test]
+    fn a_key_before_the_head_or_after_a_greater_key_is_refused() {
+        let (content, mut key) = (state().take(1 << 20, |_| {}), Vec::new());
+        KeyImage { key: b"a", value: b"v", version: 1, modified: Index(1) }.encode(None, &mut key);
+        assert_eq!(load(&key, 64).err(), Some(ImageError::Order));
+        assert_eq!(load(&[content, key].concat(), 64).err(), Some(ImageError::Order));
+    }
+
+    #[test]
+    fn truncated_extended_or_changed_content_is_refused() {
+        let mut state = state();
+        let content = state.take(1 << 20, |_| {});
+        for cut in [0, 1, 10, 200, content.len() / 2, content.len() - 1] {
+            assert!(matches!(load(&content[..cut], 64), Err(ImageError::Count { .. })), "cut at {cut}");
+        }
+        let twice = [&content[..], &content[..]].concat();
+        assert_eq!(load(&twice, 64).err(), Some(ImageError::Order));
+        let mut other = content.clone();
+        *other.last_mut().unwrap() ^= 1;
+        assert!(matches!(load(&other, 64), Err(ImageError::Digest { .. })));
+        let mut unordered = Vec::new();
+        let session = |id| SessionImage {
+            id: SessionId(id),
+            last_active_index: Index(5),
+            last_active_ms: 0,
+            first_unanswered: 1,
+            replies: Vec::new(),
+        };
+        let head = ImageHead {
+            digest: 0,
+            horizon: Index(0),
+            deleted_version_max: 0,
+            session_count: 2,
+            key_count: 0,
+            level: wire::ClusterLevel::first(),
+            formed: true,
+            members: Vec::new(),
+            removed: Default::default(),
+        };
+        head.encode(&mut unordered);
+        session(1).encode("", &mut unordered);
+        session(2).encode("", &mut unordered);
+        assert_eq!(load(&unordered, 64).err(), Some(ImageError::Order), "two sessions active at one index");
+    }
+
+    #[test]
+    fn a_snapshot_of_a_later_level_names_the_version_that_can_read_it() {
+        let mut state = State::with_members();
+        state.level = wire::ClusterLevel { level: wire::LEVEL_MAX + 1, version: "9.8.7".to_owned(), pinned: None };
+        let mut content = state.take(1 << 20, |_| {});
+        content.extend_from_slice(b"\0\0\0y"); // no removed members, and a later field of the head, which is the only record
+        let len = u32::from_le_bytes(content[1..5].try_into().unwrap()) + 4;
+        content[1..5].copy_from_slice(&len.to_le_bytes());
+        content.extend_from_slice(&[4, 0, 0, 0, 0]); // a record of an unknown type
+        let error = load(&content, 1 << 20).err().expect("this program is too old");
+        assert!(matches!(error, ImageError::TooOld(_)) && error.to_string().contains("9.8.7"), "{error}");
+    }
+
+    /// 72 of the bytes are the container of the file.
+    #[test]
+    fn three_members_one_session_and_one_key_fit_into_500_bytes() {
+        let mut state = State::with_members();
+        state.put(1, 1, "x", b"0");
+        let len = 72 + state.take(1 << 20, |_| {}).len();
+        println!("a snapshot of three members, one session and one key: {len} bytes");
+        assert!(len <= 500, "{len} bytes");
+    }
+}

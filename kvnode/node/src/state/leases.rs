@@ -1,0 +1,449 @@
+//! Leases, and which keys belong to them. They are part of the replicated state: a lease ends with the first entry whose cluster time has reached its
+//! end, the same entry on every node. So an election delays the end of a lease, but never advances it, and never restarts its TTL.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use raft::Index;
+use wire::image::LeaseImage;
+use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
+
+use crate::state::hash::{mix, mix_name};
+use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
+
+/// Memory of a lease, in bytes.
+const LEASE_BYTES: u64 = 256;
+/// Memory of a key that belongs to a lease besides its bytes, in addition to that in the map of keys.
+const LEASED_KEY_BYTES: u64 = 64;
+
+#[derive(Default)]
+pub(crate) struct Leases {
+    table: BTreeMap<LeaseId, Lease>,
+    /// By the cluster time at which they end.
+    by_end: BTreeSet<(u64, LeaseId)>,
+    /// The leases of each user.
+    by_user: BTreeMap<String, BTreeSet<LeaseId>>,
+    /// The keys of each lease.
+    keys: BTreeSet<(LeaseId, Box<[u8]>)>,
+    /// Memory of `keys`, in bytes.
+    keys_bytes: u64,
+    digest: u64,
+    views: Views<LeaseId, Lease>,
+}
+
+#[derive(Clone)]
+struct Lease {
+    ttl_ms: u64,
+    /// The last millisecond of cluster time in which it is alive. It may have been granted late in the first one, so that one does not count.
+    end_ms: u64,
+    /// The log index at which it was granted or last renewed.
+    renewed: Index,
+    /// It was granted with its keys, and is removed with the last of them.
+    is_own: bool,
+    /// Keys, and claims of locks.
+    key_count: u64,
+    holder: Rc<Holder>,
+}
+
+/// The next thing to delete for an expired lease.
+pub(crate) enum Ended {
+    Key(Box<[u8]>),
+    Lease(LeaseId),
+}
+
+impl HeapSize for LeaseId {
+    fn bytes(&self) -> usize {
+        size_of::<LeaseId>()
+    }
+}
+
+impl HeapSize for Lease {
+    fn bytes(&self) -> usize {
+        size_of::<Lease>()
+    }
+}
+
+impl LastWrite for Lease {
+    fn written_at(&self) -> Index {
+        self.renewed
+    }
+}
+
+impl Leases {
+    /// The lease for a key that is written at `index`: grants it, or finds it. `None`: it does not exist, or has ended.
+    pub(crate) fn open(&mut self, index: Index, time_ms: u64, new: NewLease) -> Option<LeaseId> {
+        match new {
+            NewLease::Existing { lease } => self.is_alive(lease, time_ms).then_some(lease),
+            NewLease::Ttl { ttl_ms } => {
+                let id = LeaseId::granted_at(index);
+                if !self.table.contains_key(&id) {
+                    self.grant(index, time_ms, ttl_ms, true);
+                }
+                Some(id)
+            }
+        }
+    }
+
+    /// Grants a lease. `is_own`: it is removed with the last of its keys.
+    pub(crate) fn grant(&mut self, index: Index, time_ms: u64, ttl_ms: u64, is_own: bool) {
+        let end_ms = time_ms.saturating_add(ttl_ms);
+        self.insert(LeaseId::granted_at(index), Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0, holder: Rc::default() });
+    }
+
+    /// Names the holder of a lease that the present entry may have granted.
+    pub(crate) fn set_holder(&mut self, id: LeaseId, holder: &Rc<Holder>) {
+        if let Some(lease) = self.table.get(&id).cloned() {
+            self.remove(id);
+            self.insert(id, Lease { holder: Rc::clone(holder), ..lease });
+        }
+    }
+
+    pub(crate) fn holder(&self, id: LeaseId) -> Option<&Holder> {
+        Some(&self.table.get(&id)?.holder)
+    }
+
+    /// Renews a lease. Returns false if it does not exist, or has ended.
+    pub(crate) fn keep(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
+        self.is_alive(id, time_ms) && self.set_end(index, id, |lease| time_ms.saturating_add(lease.ttl_ms))
+    }
+
+    /// Ends a lease. This entry and the next ones delete its keys. Returns false if it does not exist, or has ended.
+    pub(crate) fn revoke(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
+        self.is_alive(id, time_ms) && self.set_end(index, id, |_| 0)
+    }
+
+    /// Whether the lease exists and has not ended. One that has ended may still have keys, which the next entries delete.
+    pub(crate) fn is_alive(&self, id: LeaseId, time_ms: u64) -> bool {
+        self.table.get(&id).is_some_and(|lease| time_ms <= lease.end_ms)
+    }
+
+    fn set_end(&mut self, index: Index, id: LeaseId, end_ms: impl FnOnce(&Lease) -> u64) -> bool {
+        let Some(lease) = self.table.get_mut(&id) else { return false };
+        self.views.before_write(&id, lease);
+        self.digest = self.digest.wrapping_sub(lease_digest(id, lease));
+        self.by_end.remove(&(lease.end_ms, id));
+        (lease.end_ms, lease.renewed) = (end_ms(lease), index);
+        self.by_end.insert((lease.end_ms, id));
+        self.digest = self.digest.wrapping_add(lease_digest(id, lease));
+        true
+    }
+
+    /// The next key or lease to delete at this time. Keys are deleted before their lease.
+    pub(crate) fn next_ended(&self, time_ms: u64) -> Option<Ended> {
+        let (_, id) = self.by_end.first().filter(|(end_ms, _)| *end_ms < time_ms)?;
+        let first_key = self.keys.range((*id, Box::default())..).next().filter(|(of, _)| of == id);
+        Some(first_key.map_or(Ended::Lease(*id), |(_, key)| Ended::Key(key.clone())))
+    }
+
+    /// The next lease ends after this cluster time.
+    pub(crate) fn next_end_ms(&self) -> Option<u64> {
+        self.by_end.first().map(|(end_ms, _)| *end_ms)
+    }
+
+    /// The first key of the lease from this one on.
+    pub(crate) fn next_key(&self, id: LeaseId, from: &[u8]) -> Option<&[u8]> {
+        self.keys.range((id, from.into())..).next().filter(|(of, _)| *of == id).map(|(_, key)| &**key)
+    }
+
+    /// The key belongs to another lease now. If that leaves a lease of its own without keys, it is removed.
+    #[inline(always)]
+    pub(crate) fn moved(&mut self, key: &[u8], before: Option<LeaseId>, now: Option<LeaseId>) {
+        if before == now {
+            return;
+        }
+        let bytes = LEASED_KEY_BYTES + key.len() as u64;
+        if let Some(id) = now {
+            self.keys.insert((id, key.into()));
+            self.keys_bytes += bytes;
+            self.joined(id);
+        }
+        if let Some(id) = before {
+            self.keys.remove(&(id, key.into()));
+            self.keys_bytes -= bytes;
+            self.left(id);
+        }
+    }
+
+    /// The lease has one more key or claim of a lock.
+    pub(crate) fn joined(&mut self, id: LeaseId) {
+        self.table.get_mut(&id).expect("a key gets a lease that exists").key_count += 1;
+    }
+
+    /// The lease has one key or claim less. If it was granted with its keys, it is removed with the last one.
+    pub(crate) fn left(&mut self, id: LeaseId) {
+        let lease = self.table.get_mut(&id).expect("a lease exists as long as it has keys");
+        lease.key_count -= 1;
+        if lease.is_own && lease.key_count == 0 {
+            self.remove(id);
+        }
+    }
+
+    fn insert(&mut self, id: LeaseId, lease: Lease) {
+        self.digest = self.digest.wrapping_add(lease_digest(id, &lease));
+        self.by_end.insert((lease.end_ms, id));
+        if !lease.holder.user.is_empty() {
+            self.by_user.entry(lease.holder.user.clone()).or_default().insert(id);
+        }
+        self.table.insert(id, lease);
+    }
+
+    /// Removes a lease without keys.
+    pub(crate) fn remove(&mut self, id: LeaseId) {
+        let Some(lease) = self.table.remove(&id) else { return };
+        if let Some(of_user) = self.by_user.get_mut(&lease.holder.user)
+            && of_user.remove(&id)
+            && of_user.is_empty()
+        {
+            self.by_user.remove(&lease.holder.user);
+        }
+        self.views.before_write(&id, &lease);
+        self.digest = self.digest.wrapping_sub(lease_digest(id, &lease));
+        self.by_end.remove(&(lease.end_ms, id));
+    }
+
+    /// For a reader of one of its keys.
+    pub(crate) fn of_key(&self, id: LeaseId, now_ms: u64) -> KeyLease {
+        // A scan may show a key whose lease has gone since.
+        KeyLease { lease: id, remaining_ms: self.table.get(&id).map_or(0, |lease| lease.end_ms.saturating_sub(now_ms)) }
+    }
+
+    /// Up to `count` leases with a higher id than `after`, and whether these are the last.
+    pub(crate) fn list(&self, after: u64, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
+        self.page(next_id(after).into_iter().flat_map(|from| self.table.range(from..)).map(|(id, _)| *id), count, now_ms)
+    }
+
+    /// The same for the leases of a user. The one right after `after` is included if it has no owner, so that its client can ask for it.
+    pub(crate) fn list_of(&self, user: &str, after: u64, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
+        let unowned = next_id(after).filter(|id| self.holder(*id).is_some_and(|holder| holder.user.is_empty()));
+        let own = next_id(after).zip(self.by_user.get(user)).into_iter().flat_map(|(from, own)| own.range(from..).copied());
+        self.page(unowned.into_iter().chain(own), count, now_ms)
+    }
+
+    fn page(&self, mut ids: impl Iterator<Item = LeaseId>, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
+        let status = |lease| {
+            let Lease { ttl_ms, end_ms, key_count, .. } = self.table[&lease];
+            LeaseStatus { lease, ttl_ms, remaining_ms: end_ms.saturating_sub(now_ms), key_count }
+        };
+        (ids.by_ref().take(count).map(status).collect(), ids.next().is_none())
+    }
+
+    // Snapshots.
+
+    /// Adds a lease from a snapshot, before its keys. Returns false if it exists already.
+    pub(crate) fn restore(&mut self, image: &LeaseImage) -> bool {
+        let LeaseImage { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *image;
+        let is_new = !self.table.contains_key(&id);
+        if is_new {
+            self.insert(id, Lease { ttl_ms, end_ms, renewed, is_own, key_count: 0, holder: Rc::new(holder.clone()) });
+        }
+        is_new
+    }
+
+    pub(crate) fn contains(&self, id: LeaseId) -> bool {
+        self.table.contains_key(&id)
+    }
+
+    /// Opens a view of the leases as they are now.
+    pub(crate) fn open_view(&mut self, position: Index) -> ViewId {
+        self.views.open_whole(position)
+    }
+
+    /// Continues to read a view until `take` has enough. Returns whether the end was reached; `None`: the view was dropped.
+    pub(crate) fn read_view(&mut self, id: ViewId, mut take: impl FnMut(LeaseImage) -> bool) -> Option<bool> {
+        let image = |id: &LeaseId, lease: &Lease| LeaseImage {
+            id: *id,
+            ttl_ms: lease.ttl_ms,
+            end_ms: lease.end_ms,
+            renewed: lease.renewed,
+            is_own: lease.is_own,
+            holder: Holder::clone(&lease.holder),
+        };
+        self.views.read(id, &self.table, true, |id, lease| take(image(id, lease))).map(|slice| slice.is_last)
+    }
+
+    pub(crate) fn close_view(&mut self, id: ViewId) {
+        self.views.close(id);
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.table.len() as u64
+    }
+
+    /// Memory in bytes, the same on all nodes.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        LEASE_BYTES * self.count() + self.keys_bytes
+    }
+
+    /// Covers every lease; the keys' digests have the lease of each key. 0 without leases.
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+}
+
+fn next_id(after: u64) -> Option<LeaseId> {
+    after.checked_add(1).and_then(std::num::NonZeroU64::new).map(LeaseId)
+}
+
+fn lease_digest(id: LeaseId, lease: &Lease) -> u64 {
+    [lease.ttl_ms, lease.end_ms, lease.renewed.0, lease.is_own.into()]
+        .into_iter()
+        .fold(mix_name(mix(id.0.get()), &lease.holder.user), |digest, part| mix(digest ^ part))
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::client::{WriteError, WriteOutcome};
+    use wire::command::{Expect, Op};
+    use wire::limits::ENDED_PER_ENTRY_MAX;
+    use wire::{KeyWrite, LeaseOp, OwnedTransaction};
+
+    use super::*;
+    use crate::state::keyspace::Keyspace;
+
+    /// A keyspace whose entries come one after the other.
+    #[derive(Default)]
+    struct Log {
+        keyspace: Keyspace,
+        index: u64,
+    }
+
+    impl Log {
+        fn apply(&mut self, time_ms: u64, op: &Op<'_>) -> WriteOutcome {
+            self.index += 1;
+            self.keyspace.end_leases(Index(self.index), time_ms);
+            self.keyspace.apply(Index(self.index), time_ms, op).outcome
+        }
+
+        fn grant(&mut self, time_ms: u64, ttl_ms: u64) -> LeaseId {
+            assert_eq!(self.apply(time_ms, &Op::Lease(LeaseOp::Grant { ttl_ms })), WriteOutcome::Done);
+            LeaseId::granted_at(Index(self.index))
+        }
+
+        fn put(&mut self, time_ms: u64, key: &str, lease: NewLease) -> WriteOutcome {
+            self.apply(time_ms, &Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: b"1" })
+        }
+
+        /// Passes time, and returns the keys that are left.
+        fn keys(&mut self, time_ms: u64) -> String {
+            self.keyspace.end_leases(Index(self.index), time_ms);
+            let all = self.keyspace.open_view(Index(self.index), b"", None);
+            let mut keys = Vec::new();
+            self.keyspace.read_view(all, true, |key, _, _| {
+                keys.push(String::from_utf8_lossy(key).into_owned());
+                true
+            });
+            keys.join(" ")
+        }
+    }
+
+    const OWN: NewLease = NewLease::Ttl { ttl_ms: 100 };
+
+    #[test]
+    fn keys_go_when_the_time_of_their_lease_has_passed_since_its_last_renewal() {
+        let mut log = Log::default();
+        let lease = log.grant(1_000, 100);
+        assert_eq!(log.put(1_050, "a", lease.into()), WriteOutcome::Done);
+        assert_eq!(log.put(1_060, "b", OWN), WriteOutcome::Done);
+        assert_eq!(log.keys(1_099), "a b");
+        assert_eq!(log.apply(1_099, &Op::Lease(LeaseOp::Keep { lease })), WriteOutcome::Done);
+        assert_eq!(log.keyspace.get(b"a", 1_100).unwrap().lease, Some(KeyLease { lease, remaining_ms: 99 }));
+        // It may have been granted at the end of its first millisecond.
+        assert_eq!((log.keys(1_160), log.keys(1_161), log.keys(1_199), log.keys(1_200)), ("a b".into(), "a".into(), "a".into(), "".into()));
+        for op in [LeaseOp::Keep { lease }, LeaseOp::Revoke { lease }] {
+            assert_eq!(log.apply(1_200, &Op::Lease(op)), WriteOutcome::LeaseNotFound);
+        }
+        assert_eq!(log.put(1_200, "a", lease.into()), WriteOutcome::LeaseNotFound);
+        assert_eq!((log.keys(1_200), log.keyspace.leases.count(), log.keyspace.data_bytes()), (String::new(), 0, 0));
+    }
+
+    #[test]
+    fn a_write_without_a_lease_frees_the_key_and_an_addition_does_not() {
+        let mut log = Log::default();
+        for key in ["append", "cas", "incr", "put"] {
+            log.put(0, key, OWN);
+        }
+        log.apply(1, &Op::Append { key: b"append", value: b"2" });
+        log.apply(1, &Op::Incr { key: b"incr", amount: 2 });
+        log.apply(1, &Op::Put { key: b"put", value: b"2" });
+        log.apply(1, &Op::Cas { key: b"cas", expect: Expect::Value(b"1"), value: b"2" });
+        assert_eq!(log.keyspace.leases.count(), 2, "a lease of its own is removed with its key");
+        assert_eq!(log.keys(101), "cas put");
+    }
+
+    #[test]
+    fn a_failed_condition_grants_no_lease() {
+        let mut log = Log::default();
+        let op = Op::PutLeased { key: b"k", expect: Some(Expect::Absent), lease: OWN, value: b"1" };
+        assert_eq!((log.apply(0, &op), log.apply(1, &op)), (WriteOutcome::Swapped, WriteOutcome::NotSwapped));
+        assert_eq!(log.keyspace.leases.count(), 1);
+    }
+
+    #[test]
+    fn a_revoked_lease_goes_with_its_keys_at_once() {
+        let mut log = Log::default();
+        let (lease, other) = (log.grant(0, 100), log.grant(0, 100));
+        for (key, lease) in [("a", lease), ("b", other), ("c", lease)] {
+            log.put(0, key, lease.into());
+        }
+        assert_eq!(log.apply(1, &Op::Lease(LeaseOp::Revoke { lease })), WriteOutcome::Done);
+        assert_eq!((log.keys(1), log.keyspace.leases.count()), ("b".into(), 1));
+    }
+
+    #[test]
+    fn many_keys_go_over_several_entries_but_their_lease_has_ended_at_once() {
+        let mut log = Log::default();
+        let lease = log.grant(0, 100);
+        for n in 0..2 * ENDED_PER_ENTRY_MAX {
+            log.put(0, &format!("{n:04}"), lease.into());
+        }
+        assert_eq!(log.apply(101, &Op::Lease(LeaseOp::Keep { lease })), WriteOutcome::LeaseNotFound);
+        assert_eq!(log.keyspace.key_count(), ENDED_PER_ENTRY_MAX as u64);
+        assert!(log.keyspace.leases.next_end_ms().is_some_and(|end_ms| end_ms <= 100), "the next entry is due");
+        assert_eq!(log.keys(101), "");
+        assert_eq!(log.keyspace.leases.count(), 1);
+        log.keys(101);
+        assert_eq!(log.keyspace.leases.next_end_ms(), None);
+    }
+
+    #[test]
+    fn the_keys_of_a_transaction_share_a_lease_and_none_is_written_without_one() {
+        let mut log = Log::default();
+        let lease = log.grant(0, 50);
+        let mut transaction = OwnedTransaction::default();
+        for (key, lease) in [(&b"a"[..], OWN), (b"b", OWN), (b"c", lease.into())] {
+            transaction.write(KeyWrite::PutLeased { key, lease, value: b"1" });
+        }
+        assert_eq!(log.apply(0, &Op::Transaction(transaction.borrow())), WriteOutcome::Committed);
+        assert_eq!((log.keyspace.leases.count(), log.keys(51), log.keys(101)), (2, "a b".into(), String::new()));
+        let failed = WriteOutcome::WriteFailed { write: 2, error: WriteError::LeaseNotFound };
+        assert_eq!(log.apply(101, &Op::Transaction(transaction.borrow())), failed);
+        assert_eq!((log.keys(101), log.keyspace.leases.count()), (String::new(), 0));
+    }
+
+    #[test]
+    fn a_transaction_moves_a_lease_from_its_only_key_to_another() {
+        let mut log = Log::default();
+        log.put(0, "a", OWN);
+        let lease = LeaseId::granted_at(Index(log.index));
+        let mut transaction = OwnedTransaction::default();
+        transaction.write(KeyWrite::Delete { key: b"a" });
+        transaction.write(KeyWrite::PutLeased { key: b"b", lease: lease.into(), value: b"1" });
+        assert_eq!(log.apply(0, &Op::Transaction(transaction.borrow())), WriteOutcome::Committed);
+        assert_eq!((log.keys(100), log.keyspace.leases.count()), ("b".into(), 1));
+        assert_eq!((log.keys(101), log.keyspace.leases.count()), (String::new(), 0));
+    }
+
+    #[test]
+    fn leases_are_listed_in_pages() {
+        let mut log = Log::default();
+        let all: Vec<LeaseId> = (0..5).map(|_| log.grant(0, 100)).collect();
+        log.put(0, "k", all[1].into());
+        let page = |after, count| {
+            let (leases, last) = log.keyspace.leases.list(after, count, 40);
+            (leases.iter().map(|status| (status.lease, status.remaining_ms, status.key_count)).collect::<Vec<_>>(), last)
+        };
+        assert_eq!(page(0, 2), (vec![(all[0], 60, 0), (all[1], 60, 1)], false));
+        assert_eq!(page(2, 3), (vec![(all[2], 60, 0), (all[3], 60, 0), (all[4], 60, 0)], true));
+        assert_eq!(page(u64::MAX, 3), (Vec::new(), true));
+    }
+}

@@ -1,0 +1,87 @@
+//! The reply to a status request.
+
+use wire::command::MemberRole;
+use wire::health::{Context, Finding, findings};
+use wire::status::{MemberStatus, NodeSetup, NodeStatus, RoleName};
+
+use crate::node::Node;
+
+impl Node {
+    /// What is wrong with this node, as far as it can tell alone.
+    pub fn findings(&self, now_s: u64) -> Vec<Finding> {
+        findings(&self.status(), Context { entries_behind: self.is_behind().into(), absent: &[], now_s })
+    }
+
+    pub fn status(&self) -> NodeStatus {
+        let Node { state, replica, counters, certificate_until_s, .. } = self;
+        let (config, raft, store) = (&replica.config, &replica.raft, &replica.store);
+        let (identity, snapshot, applied_index) = (&config.identity, store.snapshot(), state.last_applied().index);
+        let members = |(id, name, peer_addr, role): (raft::NodeId, &str, &str, MemberRole)| MemberStatus {
+            id,
+            name: name.to_owned(),
+            role,
+            client_addr: self.members().client_addr(id).to_owned(),
+            peer_addr: peer_addr.to_owned(),
+            announced: self.members().announced(id).is_some(),
+        };
+        let (digest_index, state_digest) = if state.is_partial() { (raft::Index(0), 0) } else { (applied_index, state.content_digest()) };
+        NodeStatus {
+            cluster_id: identity.cluster_id,
+            id: identity.node,
+            name: identity.name.clone(),
+            client_addr: config.client_addr.clone(),
+            peer_addr: config.peer_addr.clone(),
+            role: if raft.membership().learners.contains(&identity.node) { RoleName::Learner } else { role_name(raft.role()) },
+            voter: raft.membership().voters.contains(&identity.node),
+            leader: raft.leader(),
+            term: raft.term(),
+            first_log_index: raft.log().first_index(),
+            last_log_index: raft.log().last_index(),
+            commit_index: raft.commit_index(),
+            applied_index,
+            snapshot_index: snapshot.map_or(raft::Index(0), |snapshot| snapshot.meta.last.index),
+            log_bytes: store.log_bytes(),
+            snapshot_bytes: snapshot.map_or(0, |snapshot| snapshot.len),
+            keys: state.keyspace.key_count(),
+            data_bytes: state.keyspace.data_bytes(),
+            sessions: state.sessions.count(),
+            state_digest,
+            digest_index,
+            peer_messages_received: counters.peer_messages_received,
+            peer_bytes: counters.peer_bytes,
+            fsync_us_p99: counters.sync_us_p99(),
+            uptime_ms: replica.clock.now_us.saturating_sub(counters.started_us) / 1000,
+            version: config.version.clone(),
+            formed: self.members().formed(),
+            members: self.members().iter().map(members).collect(),
+            disk_full: replica.is_disk_full(),
+            max_data_bytes: config.max_data_bytes,
+            level: self.level().clone(),
+            level_max: config.level_max,
+            refused: replica.announcements.refused.clone().unwrap_or_default(),
+            setup: Some(NodeSetup {
+                disk_free_bytes: store.free_bytes(),
+                election_us: config.election_us(),
+                heartbeat_us: u64::from(config.heartbeat_ticks) * config.tick_us,
+                certificate_until_s: *certificate_until_s,
+                scrub_age_ms: replica.repairs.scrubbed_us.map(|at_us| (replica.clock.now_us - at_us) / 1000),
+                repairs: replica.repairs.recent_us.len() as u64,
+                damage: replica.missing().map_or_else(|| store.damage().unwrap_or_default().to_owned(), |missing| missing.to_string()),
+                refilling: replica.is_refilling(),
+                copy_on_write: store.is_copy_on_write(),
+                unreached: self.unreached.clone(),
+                audit_stalled: self.audit_stalled,
+                settings: self.settings.clone(),
+            }),
+        }
+    }
+}
+
+fn role_name(role: raft::RoleName) -> RoleName {
+    match role {
+        raft::RoleName::Follower => RoleName::Follower,
+        raft::RoleName::PreCandidate => RoleName::PreCandidate,
+        raft::RoleName::Candidate => RoleName::Candidate,
+        raft::RoleName::Leader => RoleName::Leader,
+    }
+}

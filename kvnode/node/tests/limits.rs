@@ -1,0 +1,313 @@
+//! The memory that a single whole node uses while its disk or its clients are slow: it is bounded, requests beyond it are refused, and accepted
+//! ones are not lost.
+
+use data::limits::BATCH_BODY_LEN_MAX;
+use data::{FakeDisk, Identity, InitialMember, Options, Store};
+use node::limits::{DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
+use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
+use raft::{DiskId, Incarnation, Index, Message, NodeId};
+use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
+use wire::{BusyReason, CallId, Op, PeerFrame, Reply, Request, Scan, SessionId};
+
+/// The replies, and the maximum length of the reply to a read.
+struct Replies(Vec<(u64, Reply)>, usize);
+
+impl Default for Replies {
+    fn default() -> Replies {
+        Replies(Vec::new(), usize::MAX)
+    }
+}
+
+impl Outbox for Replies {
+    fn send(&mut self, _: NodeId, _: &Message, _: &[u8]) {}
+
+    fn send_auxiliary(&mut self, _: NodeId, _: &PeerFrame<'_>) {}
+
+    fn flush(&mut self) {}
+
+    fn room(&mut self, _: ClientId) -> usize {
+        self.1
+    }
+
+    fn reply(&mut self, _: ClientId, request_id: u64, reply: &Reply) {
+        self.0.push((request_id, reply.clone()));
+    }
+}
+
+/// The leader of a cluster of one.
+struct Alone {
+    node: Node,
+    now_us: u64,
+    replies: Replies,
+}
+
+impl Alone {
+    fn new(disk: &FakeDisk) -> Alone {
+        Alone::with(disk, |_| {})
+    }
+
+    fn with(disk: &FakeDisk, configure: impl FnOnce(&mut NodeConfig)) -> Alone {
+        let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
+        let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
+        let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
+        data::init(&mut disk.clone(), &identity, &node::first_entry(&members)).expect("an empty disk takes a node");
+        let (store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("an intact disk");
+        let mut config = NodeConfig {
+            identity,
+            incarnation: Incarnation(1),
+            seed: 1,
+            client_addr: "n1:7117".into(),
+            peer_addr: "n1:7217".into(),
+            http_addr: String::new(),
+            version: "test".into(),
+            level_max: wire::LEVEL_MAX,
+            election_ticks: 30,
+            heartbeat_ticks: 5,
+            tick_us: 10_000,
+            max_data_bytes: None,
+            max_log_bytes: MaxLogBytes::Never,
+            first_admin: None,
+            max_log_entries: None,
+            bounds: Bounds::default(),
+        };
+        configure(&mut config);
+        let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
+        let mut alone = Alone { node, now_us: 0, replies: Replies::default() };
+        for number in 0.. {
+            alone.now_us += 10_000;
+            alone.node.tick(1, alone.now_us);
+            alone.drive();
+            alone.put(number, b"");
+            alone.drive();
+            if alone.replies.0.drain(..).any(|(_, reply)| matches!(reply, Reply::Written(_))) {
+                return alone;
+            }
+            assert!(number < 100, "a single node does not serve after 100 ticks");
+        }
+        unreachable!()
+    }
+
+    /// Each put has its own session.
+    fn put(&mut self, number: u64, value: &[u8]) {
+        self.write(number, &Op::Put { key: format!("k{number}").as_bytes(), value });
+    }
+
+    fn write(&mut self, number: u64, op: &Op<'_>) {
+        let call = CallId { session: SessionId(number.into()), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let mut command = Vec::new();
+        wire::encode_write(&call, op, &mut command);
+        self.node.request(ClientId(1), number, Request::Write { command: &command }, self.now_us);
+    }
+
+    fn ask(&mut self, client: u64, number: u64, request: Request<'_>) {
+        self.node.request(ClientId(client), number, request, self.now_us);
+    }
+
+    /// Drives the node; returns the numbers of the answered requests.
+    fn answered(&mut self) -> Vec<u64> {
+        self.drive();
+        self.replies.0.drain(..).map(|(number, _)| number).collect()
+    }
+
+    fn drive(&mut self) {
+        self.node.drive(&mut self.replies).expect("a disk without faults");
+        while self.node.has_work() {
+            self.node.drive(&mut self.replies).expect("a disk without faults");
+        }
+    }
+}
+
+/// The maximum size of a save: the limit of unsaved bytes plus one append.
+const _: () = assert!(UNSAVED_BYTES_MAX + FRAME_BODY_LEN_MAX < BATCH_BODY_LEN_MAX as usize, "the longest save fits in a batch");
+
+#[test]
+fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_seal() {
+    let mut alone = Alone::new(&FakeDisk::new());
+    alone.put(1000, b"value");
+    alone.drive();
+    let is_sealed = [5, 1, 1].map(|ticks| {
+        alone.now_us += u64::from(ticks) * 10_000;
+        alone.node.tick(ticks, alone.now_us);
+        alone.node.maintain().expect("a disk without faults");
+        !alone.node.store().needs_seal()
+    });
+    assert_eq!(is_sealed, [false, false, true]);
+}
+
+#[test]
+fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
+    let disk = FakeDisk::new();
+    let mut node = Alone::new(&disk);
+    let value = vec![b'v'; VALUE_LEN_MAX];
+    disk.hold_syncs(true);
+    node.put(1000, &value);
+    node.drive();
+    assert!(disk.sync_is_held(), "a save is under way");
+    let offered = (UNCOMMITTED_BYTES_MAX / VALUE_LEN_MAX) as u64 - 2;
+    for number in 1001..1001 + offered {
+        node.put(number, &value);
+        node.drive();
+    }
+    let busy = Reply::Busy { reason: BusyReason::Uncommitted };
+    let refused: Vec<u64> =
+        node.replies.0.drain(..).map(|(number, reply)| if reply == busy { number } else { panic!("{reply:?}") }).collect();
+    assert!((offered / 2..offered).contains(&(refused.len() as u64)), "{} of {offered}", refused.len());
+
+    disk.hold_syncs(false);
+    disk.finish_sync();
+    node.drive();
+    let mut done: Vec<u64> =
+        node.replies.0.drain(..).map(|(number, reply)| if let Reply::Written(_) = reply { number } else { panic!("{reply:?}") }).collect();
+    done.extend(&refused);
+    done.sort_unstable();
+    assert!(done.into_iter().eq(1000..1001 + offered), "each has its answer");
+    for number in 1000..1001 + offered {
+        assert_eq!(node.node.state().get(format!("k{number}").as_bytes()).is_some(), !refused.contains(&number), "{number}");
+    }
+}
+
+#[test]
+fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values() {
+    let disk = FakeDisk::new();
+    let mut node = Alone::with(&disk, |config| config.max_data_bytes = Some(4 << 20));
+    let value = vec![b'v'; VALUE_LEN_MAX];
+    disk.hold_syncs(true);
+    (1000..1008).for_each(|number| node.put(number, &value));
+    node.drive();
+    let full = Reply::Busy { reason: BusyReason::Full };
+    assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), (1003..1008).map(|number| (number, full.clone())).collect::<Vec<_>>());
+    disk.hold_syncs(false);
+    disk.finish_sync();
+    assert_eq!(node.answered(), [1000, 1001, 1002]);
+    node.put(1008, &value);
+    assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), []);
+    node.drive();
+    assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), [(1008, full)]);
+    assert!(node.node.status().data_bytes <= 4 << 20);
+}
+
+#[test]
+fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
+    let mut node = Alone::with(&FakeDisk::new(), |config| {
+        config.max_log_bytes = MaxLogBytes::Default;
+        config.bounds = Bounds { log_bytes_default: 10_000, slice_bytes: 1_000, view_bytes_max: 1_000, ..config.bounds };
+    });
+    for number in 1000..1900 {
+        node.write(number, &Op::Put { key: format!("k{}", number * 37 % 100).as_bytes(), value: &[1; 10_000] });
+        node.drive();
+        assert!(matches!(node.replies.0.pop(), Some((_, Reply::Written(_)))));
+        assert!(node.node.store().log_bytes() < 1_700_000, "little more than one and a half times the state");
+    }
+}
+
+#[test]
+fn compaction_keeps_a_limited_number_of_short_entries() {
+    let mut node = Alone::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
+    for number in 0..LOG_ENTRIES_DEFAULT + 1000 {
+        node.write(1000 + number, &Op::Delete { key: b"missing" });
+        if number % 1000 == 0 {
+            node.answered();
+        }
+    }
+    for _ in 0..100 {
+        node.now_us += 10_000;
+        node.node.tick(1, node.now_us); // each writes a slice of the snapshot
+        node.drive();
+    }
+    let raft = node.node.raft();
+    assert_eq!(raft.snapshot().index.0 - raft.log().base().index.0, LOG_ENTRIES_DEFAULT / 2);
+}
+
+#[test]
+fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
+    let mut node = Alone::new(&FakeDisk::new());
+    let end = 1000 + 2 * DELETED_PER_TURN as u64 + 1;
+    (1000..end).for_each(|number| node.put(number, b""));
+    node.answered();
+    node.node.tick(1, node.now_us); // raises the level of the cluster
+    node.drive();
+    node.write(end, &Op::DeletePrefix { prefix: b"k" });
+    while !node.node.state().is_partial() {
+        assert!(node.node.has_work(), "it has deleted all at once: {:?}", node.replies.0);
+        node.node.drive(&mut node.replies).expect("a disk without faults");
+    }
+    node.ask(2, 1, Request::GetStale { key: b"k9999" }); // the last key
+    node.drive();
+    let read = node.replies.0.iter().find(|(number, _)| *number == 1);
+    assert!(matches!(read, Some((_, Reply::StaleValue { value: None, .. }))), "{read:?}");
+}
+
+#[test]
+fn each_of_many_gets_has_the_value_of_its_own_key() {
+    let mut node = Alone::new(&FakeDisk::new());
+    let numbers = 1000..1200u64;
+    let value = |number: u64| (!number.is_multiple_of(5)).then(|| number.to_le_bytes().to_vec());
+    for number in numbers.clone() {
+        value(number).inspect(|value| node.put(number, value));
+    }
+    node.answered();
+    for number in numbers.clone() {
+        node.ask(2, 0, Request::Get { key: b"k1001" });
+        node.ask(1, number, Request::Get { key: format!("k{number}").as_bytes() });
+    }
+    node.node.client_gone(ClientId(2));
+    node.drive();
+    let read = node.replies.0.into_iter().map(|(number, reply)| match reply {
+        Reply::Value { value, .. } => (number, value.map(|value| value.value)),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(read.collect::<Vec<_>>(), numbers.map(|number| (number, value(number))).collect::<Vec<_>>());
+}
+
+#[test]
+fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
+    let mut node = Alone::new(&FakeDisk::new());
+    node.put(1000, &vec![b'v'; VALUE_LEN_MAX]);
+    node.put(1001, b"small");
+    assert_eq!(node.answered(), [1000, 1001]);
+    node.replies.1 = 1 << 10;
+    let scan = Scan { stale: true, keys_only: false, from: b"", to: None, limit: None };
+    for client in [1, 2] {
+        node.ask(client, 10 * client, Request::Get { key: b"k1000" });
+        node.ask(client, 10 * client + 1, Request::Get { key: b"k1001" });
+        node.ask(client, 10 * client + 2, Request::GetStale { key: b"k1000" });
+        node.ask(client, 10 * client + 3, Request::GetStale { key: b"k1001" });
+        node.ask(client, 10 * client + 4, Request::Scan(scan));
+    }
+    let mut small = node.answered();
+    small.sort_unstable();
+    assert_eq!(small, [11, 13, 21, 23]);
+    node.node.client_has_room(ClientId(1));
+    assert_eq!(node.answered(), [0; 0], "there was none after all");
+    node.node.client_gone(ClientId(1));
+    node.replies.1 = usize::MAX;
+    node.node.client_has_room(ClientId(1));
+    node.node.client_has_room(ClientId(2));
+    let mut large = node.answered();
+    large.sort_unstable();
+    assert_eq!(large, [20, 22, 24]);
+    // Without another kind of read before it, a get takes the fast path.
+    node.replies.1 = 1 << 10;
+    node.ask(2, 30, Request::Get { key: b"k1000" });
+    assert_eq!(node.answered(), [0; 0]);
+}
+
+#[test]
+fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
+    let mut node = Alone::new(&FakeDisk::new());
+    let key = vec![b'k'; KEY_LEN_MAX];
+    let fit = WAITING_BYTES_MAX / KEY_LEN_MAX;
+    for number in 0..2 * fit as u64 {
+        node.ask(1, number, Request::Get { key: &key });
+    }
+    node.ask(2, 1 << 20, Request::GetStale { key: &key });
+    node.drive();
+    let busy = node.replies.0.iter().filter(|(_, reply)| *reply == Reply::Busy { reason: BusyReason::Waiting }).count();
+    assert!((fit..fit + 8).contains(&busy), "{busy} of {} were refused", 2 * fit);
+    assert!(node.replies.0.iter().any(|(number, reply)| *number == 1 << 20 && matches!(reply, Reply::StaleValue { .. })));
+    // They are answered, and new requests are accepted again.
+    assert_eq!(node.replies.0.len(), 2 * fit + 1);
+    node.replies.0.clear();
+    node.ask(1, 7, Request::Get { key: &key });
+    assert_eq!(node.answered(), [7]);
+}
