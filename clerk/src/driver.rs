@@ -9,9 +9,9 @@ use raft::{ClusterId, Index, NodeId};
 use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus};
 
 use crate::ask::Ask;
-use crate::blocking::block_on;
 use crate::core::{Answer, CallNumber, Core};
 use crate::error::{ClerkError, effective, local};
+use crate::handle::blocking::block_on;
 use crate::keep_alive::{KeepAlive, Step, since_boot};
 use crate::listed::Listed;
 use crate::lists;

@@ -1,15 +1,23 @@
 //! The clients for applications, blocking and async, and their operations on keys.
 
+pub(crate) mod blocking; // waits for a future
+pub(crate) mod guard; // locks and leases
+pub(crate) mod scan; // reading many keys, page by page
+pub(crate) mod transaction; // several keys at once, all or nothing
+pub(crate) mod watch; // changes of keys, as they happen
+pub(crate) mod worker; // the thread behind a clerk
+
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use blocking::block_on;
 use wire::{Expect, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, WriteOutcome, Written};
+use worker::{Order, Pending, Worker, locked};
 
 use crate::answer::{Answer, Deleted, Incremented, Reading, StaleReading, Stored};
 use crate::ask::Ask;
-use crate::blocking::block_on;
 use crate::cache::Listing;
 use crate::driver::Driver;
 use crate::endpoint::parse_endpoint;
@@ -19,7 +27,6 @@ use crate::lists;
 use crate::options::Options;
 use crate::token::Token;
 use crate::transport::micros;
-use crate::worker::{Order, Pending, Worker, locked};
 
 /// Writes of unknown outcome that are kept for `settle`.
 const UNSETTLED_MAX: usize = 512;

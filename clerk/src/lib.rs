@@ -20,21 +20,14 @@ pub mod reason; // why a server did not help
 pub mod token; // settles a write of unknown outcome
 
 // Sockets and threads.
-mod blocking; // waits for a future
 mod driver; // a core on the caller's thread
 mod options; // settings
-mod resolve; // name lookups without blocking
 mod token_file; // the secret of a user
 pub mod transport; // the sockets of cores
-mod worker; // the thread behind a clerk
 
 // For applications.
 pub mod cache; // reads from memory
-mod guard; // locks and leases
 mod handle; // the blocking and the async client
-mod scan; // reading many keys, page by page
-mod transaction; // several keys at once, all or nothing
-mod watch; // changes of keys, as they happen
 
 pub use core::{CallNumber, Timeouts};
 
@@ -45,10 +38,20 @@ pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use driver::Driver;
 pub use endpoint::{parse_endpoint, parse_endpoints};
 pub use error::ClerkError;
-pub use guard::{Fence, Guard, LeaseGuard, LockGuard, LockRequest};
 #[cfg(feature = "async")]
 pub use handle::AsyncClerk;
 pub use handle::Clerk;
+pub use handle::guard::{Fence, Guard, LeaseGuard, LockGuard, LockRequest};
+#[cfg(feature = "async")]
+pub use handle::scan::AsyncScan;
+pub use handle::scan::Scan;
+#[cfg(feature = "async")]
+pub use handle::transaction::AsyncTransaction;
+pub use handle::transaction::Transaction;
+#[cfg(feature = "async")]
+pub use handle::watch::AsyncWatch;
+pub use handle::watch::{Follow, Update, Watch, WatchOptions};
+pub use handle::worker::Pending;
 pub use keep_alive::{KeepAlive, since_boot};
 pub use listed::Listed;
 pub use namespace::Namespace;
@@ -57,22 +60,12 @@ pub use overview::{Overview, Verdict};
 pub use raft::{ClusterId, Index, NodeId, Term};
 pub use range::Range;
 pub use reason::{Reason, Tried};
-#[cfg(feature = "async")]
-pub use scan::AsyncScan;
-pub use scan::Scan;
 pub use tls::{Client as Tls, FileError as TlsError};
 pub use token::{Purpose, Token};
 pub use token_file::read_token;
-#[cfg(feature = "async")]
-pub use transaction::AsyncTransaction;
-pub use transaction::Transaction;
-#[cfg(feature = "async")]
-pub use watch::AsyncWatch;
-pub use watch::{Follow, Update, Watch, WatchOptions};
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
 pub use wire::{
     AccessToken, BusyReason, Change, ChangeKind, ClaimState, Expect, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange,
     MemberRole, NewLease, NodeStatus, Op, OwnedOp, Page, RefusedReason, RejectedReason, SessionId, User, Value, WriteOutcome, Written,
 };
-pub use worker::Pending;

@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::UNIX_EPOCH;
 
 use raft::{ClusterId, Index, NodeId, Term};
-use wire::health::{Context, Finding, Severity, findings};
-use wire::status::MemberStatus;
+use wire::client::health::{Context, Finding, Severity, findings};
+use wire::client::status::MemberStatus;
 use wire::{MemberRole, NodeStatus, RefusedReason, RoleName};
 
 use crate::reason::{Reason, Tried};

@@ -1,5 +1,7 @@
 //! The sockets of any number of cores, in one poll. It makes no decisions.
 
+pub(crate) mod resolve; // name lookups without blocking
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{
     ErrorKind, Read, Write, {self},
@@ -13,13 +15,13 @@ use address::Address;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
+use resolve::{Lookup, Resolver, without_code};
 use tls::Refusal;
 use wire::hello::RefusedReason;
 
 use crate::core::{Action, Answer, CallNumber, ConnectionId, Core};
 use crate::error::ClerkError;
 use crate::reason::Reason;
-use crate::resolve::{Lookup, Resolver, without_code};
 
 const RESOLVED: Token = Token(0); // sockets count from 1
 const WATCHED: Token = Token(usize::MAX);

@@ -1,6 +1,11 @@
 //! The file operations that this crate needs; few enough to simulate with all their faults. Paths are relative to the data directory and use `/`. The
 //! empty path is the directory itself.
 
+pub(crate) mod direct; // writing the log without the page cache
+pub(crate) mod garbage;
+pub(crate) mod real;
+pub(crate) mod write_buffer; // the memory of direct writes // deleting large files in slices
+
 use std::fmt::Debug;
 use std::io;
 
@@ -82,7 +87,7 @@ pub trait File: Debug {
 /// For the error of a sync of the log. It must not pass for a full disk, after which a step is repeated: a second sync can report success for pages that
 /// the first one has lost.
 pub(crate) fn never_retried(error: io::Error) -> io::Error {
-    if crate::snapshots::is_no_space(&error) { io::Error::other(error) } else { error }
+    if crate::snapshot::files::is_no_space(&error) { io::Error::other(error) } else { error }
 }
 
 /// The parent directory of `path`.

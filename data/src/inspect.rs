@@ -4,18 +4,18 @@ use std::io;
 
 use raft::{ClusterId, EntryHeader, Index};
 
-use crate::batch::{
-    BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from, {self},
-};
+use crate::directory::identity::{Identity, bad_copies, is_protected, read_identity};
+use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, nonzero_len, salvage};
 use crate::error::{BatchDamage, Damage, IdentityError, Inconsistency, OpenError};
-use crate::identity::{Identity, bad_copies, is_protected, read_identity};
 use crate::limits::SEGMENT_LEN_MAX;
-use crate::promised::{PROMISED, Promised};
-use crate::segment::{HeaderError, SEGMENT_HEADER_LEN, SegmentHeader};
-use crate::segment_name::{LOG_DIR, SegmentName};
+use crate::log::batch::{
+    BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from, {self},
+};
+use crate::log::segment::{HeaderError, SEGMENT_HEADER_LEN, SegmentHeader};
+use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::snapshot::files::{DAMAGED, load};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};
-use crate::snapshots::{DAMAGED, load};
 
 /// A finding. They come in the order of their place.
 #[derive(Debug)]

@@ -39,55 +39,37 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod identity; // the identity of a node
-mod init; // initialising a data directory
-mod lock; // one process per directory
-mod promised; // what must outlive the log
-mod replacement; // replacing everything in it
-
-mod batch; // what one save writes
-mod cache; // consecutive entries in memory
-mod free_segments; // files that wait to be recycled
-mod garbage; // deleting large files in slices
 mod recovery; // opening a log after a crash
-mod salt; // tells new batches from old bytes
-mod scrub; // finds damage while the node runs
-mod segment; // a file of batches
-mod segment_name; // names of segments
-mod spare; // the next segment, prepared in advance
-mod starts; // the last starts of the node
 mod store; // the log of a running node
 
 mod snapshot; // the format of a snapshot
-mod snapshots; // the snapshot files of a node
 
 mod inspect; // reading all files for people
 
 mod checksum;
-mod direct; // writing the log without the page cache
+mod directory; // the small files of a data directory, and how it is made, locked and replaced
 mod disk; // the file operations that all of this needs
 mod error;
 pub mod fake;
 mod header; // the header of segments and snapshots
 pub mod limits;
-mod real;
-mod write_buffer; // the memory of direct writes
+mod log; // the files of the log, and their formats
 
-pub use batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
+pub use directory::identity::{Identity, InitialMember, cluster_id, read_identity, replace_identity};
+pub use directory::init::{has_state, init, init_empty, undo_init};
+pub use directory::lock::{LockError, LockGuard, lock};
+pub use directory::promised::{Promised, Roster};
+pub use directory::replacement::{finish_replacement, replace};
+pub use disk::real::RealDisk;
 pub use disk::{Disk, File, SyncStatus};
 pub use error::{BatchDamage, Damage, IdentityError, Inconsistency, InitError, Missing, OpenError, StoreError};
 pub use fake::{FakeDisk, FakeError};
-pub use free_segments::Recycling;
-pub use identity::{Identity, InitialMember, cluster_id, read_identity, replace_identity};
-pub use init::{has_state, init, init_empty, undo_init};
 pub use inspect::{Bad, Record, SnapshotState, inspect};
-pub use lock::{LockError, LockGuard, lock};
-pub use promised::{Promised, Roster};
-pub use real::RealDisk;
+pub use log::batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
+pub use log::free_segments::Recycling;
+pub use log::salt::Salt;
+pub use log::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
+pub use log::segment_name::SegmentName;
 pub use recovery::{Recovered, verify};
-pub use replacement::{finish_replacement, replace};
-pub use salt::Salt;
-pub use segment::{SEGMENT_HEADER_LEN, SegmentHeader};
-pub use segment_name::SegmentName;
 pub use snapshot::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta, snapshot_path};
 pub use store::{Notice, Options, SaveStatus, Store};

@@ -38,25 +38,25 @@ use std::io;
 pub(crate) use protected::recover as recover_protected;
 use raft::{ClusterId, CoverageMarks, EntryId, EntryMeta, HardState, Index, Term};
 
-use crate::batch::{
-    BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches, {self},
-};
+use crate::directory::identity::Identity;
+use crate::directory::promised::Promised;
+use crate::directory::replacement::NEW;
+use crate::disk::garbage::TEMPORARY;
 use crate::disk::{Disk, File, is_zero_from, read_all, write_zeros};
 use crate::error::{Damage, Inconsistency, OpenError};
-use crate::free_segments::{FreeSegments, without_suffix};
-use crate::garbage::TEMPORARY;
-use crate::identity::Identity;
 use crate::limits::{SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
-use crate::promised::Promised;
-use crate::replacement::NEW;
-use crate::salt::Salt;
-use crate::segment::{HeaderError, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
-use crate::segment_name::{LOG_DIR, SegmentName};
-use crate::snapshot::{SnapshotInfo, SnapshotMeta};
-use crate::snapshots::{
+use crate::log::batch::{
+    BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches, {self},
+};
+use crate::log::free_segments::{FreeSegments, without_suffix};
+use crate::log::salt::Salt;
+use crate::log::segment::{HeaderError, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
+use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::spare::Spare;
+use crate::snapshot::files::{
     SnapshotFiles, Snapshots, {self},
 };
-use crate::spare::Spare;
+use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 use crate::store::{Notice, Repairs};
 
 /// What raft starts from.
@@ -113,7 +113,7 @@ pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, Ope
     open_spare(disk, identity.cluster_id, log.last.name.next(), 0)?;
     let (recovered, _) = log.replay.into_recovered(found.newest);
     let Some(SnapshotInfo { meta: SnapshotMeta { last, time_ms }, .. }) = recovered.snapshot else { return Ok(recovered) };
-    snapshots::load(disk, identity.cluster_id, last, |_, _| {})?;
+    files::load(disk, identity.cluster_id, last, |_, _| {})?;
     Ok(if holds_snapshot { recovered } else { recovered.installed(last, time_ms) })
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u
     if let Some(newest) = found.newest
         && (!holds_snapshot || torn.is_some() || found.has_usable_leftover())
     {
-        snapshots::load(disk, cluster_id, newest.meta.last, |_, _| {})?;
+        files::load(disk, cluster_id, newest.meta.last, |_, _| {})?;
     }
 
     let mut coverage = CoverageMarks::default();
@@ -196,7 +196,7 @@ struct Survey {
 
 /// Reads and checks the whole log, and the header of the newest snapshot: the slow part of opening a store. It changes nothing.
 fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Survey, OpenError> {
-    let found = snapshots::survey(disk, cluster_id)?;
+    let found = files::survey(disk, cluster_id)?;
     let mut log = survey_log(disk, cluster_id)?;
     let holds_snapshot = log.replay.settle_base(found.newest.map(|newest| newest.meta.last), log.oldest)?;
     Ok(Survey { log, found, holds_snapshot })

@@ -24,6 +24,8 @@
 //! A file is written under a name that ends in `.tmp`, synced, and renamed. The next start deletes unfinished files. An incomplete file with a final
 //! name is damage.
 
+pub(crate) mod files; // the snapshot files of a node
+
 use byteorder::{LE, ReadBytesExt};
 use crc32c::crc32c_append;
 use raft::{ClusterId, EntryId, Index, Term};

@@ -3,6 +3,7 @@
 mod compaction; // snapshots and compaction
 mod protection; // term, vote and reach in `promised`
 mod repair; // the scrub, and repairs
+pub(crate) mod scrub; // finds damage while the node runs
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -12,27 +13,27 @@ use raft::{CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnatio
 pub use repair::Notice;
 pub(crate) use repair::Repairs;
 
-use crate::batch::{
-    BatchFields, BatchKind, LogEnd, {self},
-};
-use crate::cache::Cache;
 use crate::checksum::Seed;
+use crate::directory::identity::Identity;
+use crate::directory::promised::Promised;
+use crate::directory::starts;
+use crate::disk::garbage::Garbage;
 use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
-use crate::free_segments::{FreeSegments, Recycling};
-use crate::garbage::Garbage;
-use crate::identity::Identity;
 use crate::limits::{
     BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT, PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX,
 };
-use crate::promised::Promised;
+use crate::log::batch::{
+    BatchFields, BatchKind, LogEnd, {self},
+};
+use crate::log::cache::Cache;
+use crate::log::free_segments::{FreeSegments, Recycling};
+use crate::log::segment::{Place, SEGMENT_HEADER_LEN, Segment, next_segment_len, segment_len};
+use crate::log::segment_name::SegmentName;
+use crate::log::spare::Spare;
 use crate::recovery::{Recovered, Recovery, recover, recover_protected};
-use crate::segment::{Place, SEGMENT_HEADER_LEN, Segment, next_segment_len, segment_len};
-use crate::segment_name::SegmentName;
+use crate::snapshot::files::{Snapshots, is_no_space};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
-use crate::snapshots::{Snapshots, is_no_space};
-use crate::spare::Spare;
-use crate::starts;
 
 /// Encoded length of term and vote, as counted by `log_bytes`.
 const HARD_STATE_LEN: u64 = 16;

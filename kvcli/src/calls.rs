@@ -1,16 +1,19 @@
 //! Runs a call for a user: prints what it waits for, and lets Ctrl-C end it with a result.
 
+pub(crate) mod interrupts; // Ctrl-C and other signals
+pub(crate) mod shared_clerk; // one clerk for many commands
+
 use std::io::{
     IsTerminal, {self},
 };
 use std::time::{Duration, Instant};
 
 use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Op, Overview, Token, Tried, Written};
+use interrupts::Interrupts;
 
-use crate::escape::escape;
+use crate::cli::settings::{Settings, clerk, finish_line};
 use crate::failure::Failure;
-use crate::interrupts::Interrupts;
-use crate::settings::{Settings, clerk, finish_line};
+use crate::output::escape::escape;
 
 /// Time after which a waiting user gets a message.
 const QUIET: Duration = Duration::from_secs(1);

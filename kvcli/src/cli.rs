@@ -1,5 +1,10 @@
 //! The command line as defined with clap. docs/reference/commands.md has what scripts may rely on.
 
+pub(crate) mod habits; // hints for commands of other tools
+pub(crate) mod parse; // refuses options in place of values
+pub(crate) mod settings; // options and environment variables
+pub(crate) mod tls_files; // `--tls-ca`, `--token-file` and the like
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -8,14 +13,14 @@ use std::time::Duration;
 use address::{Address, parse_member};
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clerk::Token;
+use tls_files::TlsArgs;
 use wire::limits::{TTL_MS_MAX, TTL_MS_MIN};
 use wire::{LeaseId, NewLease};
 
-use crate::backups::BackupArgs;
-use crate::bench::BenchArgs;
-use crate::load::LoadArgs;
-use crate::tls_files::TlsArgs;
-use crate::users::UserArgs;
+use crate::commands::backups::BackupArgs;
+use crate::commands::bench::BenchArgs;
+use crate::commands::load::LoadArgs;
+use crate::commands::users::UserArgs;
 
 const TEMPLATE: &str = "\
 {about}

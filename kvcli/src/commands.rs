@@ -1,5 +1,20 @@
 //! Implements the commands.
 
+pub(crate) mod backups; // `kvcli backup`
+pub(crate) mod bench; // measures a cluster under load
+pub(crate) mod doctor; // `kvcli doctor`
+pub(crate) mod leases; // `kvcli lease`
+pub(crate) mod levels; // `kvcli cluster`
+pub(crate) mod load; // `kvcli load`
+pub(crate) mod locks; // `kvcli lock`
+pub(crate) mod members; // `kvcli member` and `transfer-leader`
+pub(crate) mod prefixes; // `delete --prefix`
+pub(crate) mod scans; // `scan` and `dump`
+pub(crate) mod transactions; // `kvcli txn`
+pub(crate) mod users; // `kvcli user`
+pub(crate) mod watch; // `kvcli watch`
+pub(crate) mod watch_status; // `status --watch`
+
 use std::ffi::{OsStr, OsString};
 use std::io::{
     IsTerminal as _, {self},
@@ -8,23 +23,23 @@ use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
 
+use bench::{BenchArgs, BenchError, BenchOp};
 use clerk::overview::Row;
 use clerk::{Answer, Ask, ClerkError, Expect, Reading, Verdict, WriteOutcome, Written};
 use text::words::quote;
 use wire::{MemberRole, Op};
 
-use crate::bench::{BenchArgs, BenchError, BenchOp};
+use crate::calls;
+use crate::calls::interrupts::Interrupts;
+use crate::cli::settings::{Settings, clerk};
 use crate::cli::{Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
-use crate::escape::escape;
 use crate::failure::{Failure, plainly};
-use crate::interrupts::Interrupts;
+use crate::input::value::Source;
+use crate::output::escape::escape;
+use crate::output::terminal::Terminal;
 use crate::output::{
     say, {self},
 };
-use crate::settings::{Settings, clerk};
-use crate::terminal::Terminal;
-use crate::value::Source;
-use crate::{backups, calls, doctor, leases, levels, load, locks, members, prefixes, scans, transactions, users, watch, watch_status};
 
 /// Interval of status requests while the cluster is not ready.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -223,17 +238,18 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
         eprintln!("{prepared}{warmup} s are warm-up, {seconds} s are measured (Ctrl-C ends it)");
     }
     let options = settings.tls.options()?;
-    let report = match crate::bench::run(args, &settings.endpoints, &options, &settings.namespace, settings.timeout, interrupts.as_fd()) {
-        Ok(report) => report,
-        Err(BenchError::Interrupted) => {
-            interrupts.came(); // takes the signal, which would end the process otherwise
-            return Err(Failure::Stopped(interrupts.last()));
-        }
-        Err(BenchError::Prepare(error)) => {
-            let hint = calls::hint(&error, settings);
-            return Err(Failure::Clerk { error, finish: None, hint });
-        }
-    };
+    let report =
+        match crate::commands::bench::run(args, &settings.endpoints, &options, &settings.namespace, settings.timeout, interrupts.as_fd()) {
+            Ok(report) => report,
+            Err(BenchError::Interrupted) => {
+                interrupts.came(); // takes the signal, which would end the process otherwise
+                return Err(Failure::Stopped(interrupts.last()));
+            }
+            Err(BenchError::Prepare(error)) => {
+                let hint = calls::hint(&error, settings);
+                return Err(Failure::Clerk { error, finish: None, hint });
+            }
+        };
     let mode = if args.json { Mode::Json } else { settings.mode };
     say(|out| output::bench(out, mode, args, &report))?;
     match &report.first_error {

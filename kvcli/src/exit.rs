@@ -6,11 +6,11 @@ use std::io::{ErrorKind, Write};
 use clerk::ClerkError;
 use wire::RejectedReason;
 
+use crate::calls::shared_clerk::SharedClerk;
+use crate::cli::settings::Settings;
 use crate::cli::{Cli, Command};
 use crate::failure::Failure;
 use crate::output;
-use crate::settings::Settings;
-use crate::shared_clerk::SharedClerk;
 
 /// Runs a command and returns its exit code.
 pub(crate) fn run(cli: Cli, shared_clerk: &SharedClerk, command: impl FnOnce(Command, &Settings) -> Result<u8, Failure>) -> u8 {

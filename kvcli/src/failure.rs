@@ -6,8 +6,8 @@ use std::io;
 use clerk::{ClerkError, Reason, Token};
 use nix::sys::signal::Signal;
 
-use crate::escape::escape;
-use crate::json;
+use crate::output::escape::escape;
+use crate::output::json;
 
 /// Why a command did not succeed.
 #[derive(Debug)]

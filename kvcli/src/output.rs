@@ -1,5 +1,10 @@
 //! Prints results in every output mode.
 
+pub(crate) mod escape; // escapes bytes for a terminal
+pub(crate) mod holder;
+pub(crate) mod json; // the JSON output for scripts
+pub(crate) mod terminal; // size and colours of the terminal // who holds a lease or a claim
+
 use std::io::{
     Write, {self},
 };
@@ -7,16 +12,15 @@ use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;
 use clerk::{Item, Overview, Reading, Verdict, WriteOutcome, Written};
+use escape::escape;
 use raft::Index;
 use serde::Serialize;
+use terminal::Terminal;
 use wire::NodeStatus;
 
-use crate::bench::{BenchArgs, BenchOp, Report};
 use crate::cli::Mode;
-use crate::escape::escape;
+use crate::commands::bench::{BenchArgs, BenchOp, Report};
 use crate::failure::Failure;
-use crate::json;
-use crate::terminal::Terminal;
 
 const COLUMNS: [&str; 13] =
     ["NODE", "ADDRESS", "ROLE", "TERM", "COMMIT", "APPLIED", "LOG", "KEYS", "DATA", "SYNC P99", "UP", "VERSION", "PROBLEM"];
@@ -347,7 +351,7 @@ pub(crate) mod tests {
 
     use clerk::Reason;
     use raft::{ClusterId, NodeId, Term};
-    use wire::status::MemberStatus;
+    use wire::client::status::MemberStatus;
     use wire::{RefusedReason, RoleName, Value};
 
     use super::*;
@@ -607,7 +611,7 @@ pub(crate) mod tests {
     #[test]
     fn status_warns_of_an_expired_certificate() {
         let mut third = status(3, RoleName::Follower, Some(2));
-        third.setup = Some(wire::status::NodeSetup { certificate_until_s: Some(1), ..Default::default() });
+        third.setup = Some(wire::client::status::NodeSetup { certificate_until_s: Some(1), ..Default::default() });
         let [table, ..] = shown(|out, mode| overview(out, mode, SCREEN, &seen(Ok(third.clone()))));
         assert!(table.contains("n3: others refuse its certificate; its log says why\nwhat to do: kvcli doctor\n"), "{table}");
     }

@@ -6,11 +6,11 @@ use std::io::{
 };
 use std::process::ExitCode;
 
+use crate::calls::shared_clerk::SharedClerk;
 use crate::cli::{
-    Cli, Command, {self},
+    Cli, Command, parse, {self},
 };
-use crate::shared_clerk::SharedClerk;
-use crate::{commands, demo, exit, parse, shell, supervisor};
+use crate::{commands, demo, exit, shell, supervisor};
 
 /// The command line, for manual pages and completions.
 pub fn definition() -> clap::Command {

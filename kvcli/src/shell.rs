@@ -18,18 +18,19 @@ use text::words;
 
 use self::completion::Completion;
 use self::prompt::Prompt;
+use crate::calls::shared_clerk::SharedClerk;
+use crate::cli::settings::Settings;
 use crate::cli::{
     Cli, Command, Global, {self},
 };
+use crate::commands;
 use crate::demo::Controls;
 use crate::exit::{
     report, {self},
 };
 use crate::failure::Failure;
+use crate::input::byte_order_mark;
 use crate::output::say;
-use crate::settings::Settings;
-use crate::shared_clerk::SharedClerk;
-use crate::{byte_order_mark, commands};
 
 const HELP: &str = "In this shell:
   help [COMMAND]   describe a command and its options
@@ -156,7 +157,7 @@ impl Shell<'_> {
         };
         let mut line = vec!["kvcli".into()];
         line.extend(words.iter().cloned());
-        let cli = match crate::parse::parse(&line) {
+        let cli = match crate::cli::parse::parse(&line) {
             Ok(cli) => cli,
             Err(error) => return Step::Done(exit::not_a_command(&error, &line, json)),
         };

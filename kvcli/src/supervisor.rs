@@ -26,8 +26,8 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::process::main;
+use crate::calls::interrupts::{Interrupts, ending_signals};
 use crate::failure::Failure;
-use crate::interrupts::{Interrupts, ending_signals};
 
 /// The program name under which this program is a supervisor.
 pub(crate) const NAME: &str = "kv-supervisor";

@@ -5,14 +5,16 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
 
-use crate::config_file::{ConfigFile, run_flags};
+use crate::commands::{certs, dev, dump, init, recover, restore, run};
+use crate::config::file::{ConfigFile, run_flags};
+use crate::config::flags::{Cli, Command, ConfigCommand};
+use crate::config::settings;
 use crate::exit::{Exit, Failure};
-use crate::flags::{Cli, Command, ConfigCommand};
-use crate::{certs, dev, dump, init, logging, recover, restore, run, settings};
+use crate::logs::logging;
 
 /// The command line, for manual pages and completions.
 pub fn definition() -> clap::Command {
-    crate::flags::definition(|flag| flag)
+    crate::config::flags::definition(|flag| flag)
 }
 
 /// Runs `kvnode` with the arguments of this process.
@@ -33,7 +35,7 @@ pub fn main() -> ExitCode {
 fn run_command() -> Result<ExitCode, Failure> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let file = ConfigFile::named_by(&arguments)?;
-    let matches = crate::flags::definition(|flag| file.complete(flag)).try_get_matches_from(arguments);
+    let matches = crate::config::flags::definition(|flag| file.complete(flag)).try_get_matches_from(arguments);
     let (matches, mut cli) = match matches.and_then(|matches| Cli::from_arg_matches(&matches).map(|cli| (matches, cli))) {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() && logging::is_journal() => {
@@ -59,7 +61,7 @@ fn run_command() -> Result<ExitCode, Failure> {
     }
     match cli.command {
         None => {
-            eprint!("{}", crate::flags::HINT);
+            eprint!("{}", crate::config::flags::HINT);
             return Ok(Exit::Usage.into());
         }
         Some(Command::Init(args)) => init::init(&args)?,

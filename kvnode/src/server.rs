@@ -1,31 +1,25 @@
 //! The event loop around the node: one thread, one poll. `node::turn` has the order of a turn, `environment` its steps on sockets. The loop
 //! blocks only in the poll and for the disk. Name lookups run on another thread.
 
-mod accepting; // new connections, and the limit of their number
-mod certificates; // TLS
+pub(crate) mod admission; // from a new connection to a known peer or client
 mod clients; // reading requests, closing slow clients
 mod connection; // the state of one connection
-mod credentials; // how clients show who they are
 mod environment; // the steps of a turn
-mod error_limits; // blocks addresses with many errors
 mod gathering; // waiting for more writes before a sync
-mod greeting; // the first frame, in both directions
-mod greeting_slots; // limits connections that have not greeted yet
 mod http; // `--listen-http`
 mod idle; // which connection to close when a listener is full
 pub(crate) mod limits; // bounds, with their reasons
 mod links; // all outgoing connections, by peer
-mod listener; // accepting, even without file descriptors
 mod network; // all connections and their output
+pub(crate) mod notify; // messages to the service manager
 mod rate_limited_log; // log lines about closed connections
 mod reporting; // what the node has noticed, in the log
-mod resolver; // name lookups
-mod seeds; // the addresses of `--peer`
+pub(crate) mod signals; // signals as events // the command line
 mod slow_turns; // where the slowest turns spent their time
 mod stream; // a socket with its buffers
 #[cfg(test)]
-mod turns; // tests of the loop
-mod work_queues; // connections to read, to send on and to close
+mod tests;
+mod work_queues; // connections to read, to send on and to close // tests of the loop
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,16 +27,18 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use address::Address;
-pub(crate) use certificates::Certificates;
+pub(crate) use admission::certificates::Certificates;
+use admission::error_limits::ErrorLimits;
+use admission::greeting_slots::GreetingSlots;
+pub(crate) use admission::listener::Listener;
 use connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
 use data::StoreError;
-use error_limits::ErrorLimits;
-use greeting_slots::GreetingSlots;
 pub(crate) use http::response::Response;
 use idle::IdleConnections;
 use limits::{DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max};
+use links::resolver::Resolver;
+use links::seeds::Seeds;
 use links::{ConnectionAction, Destination, Links};
-pub(crate) use listener::Listener;
 use mio::event::Event as Readiness;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Registry, Token};
@@ -51,24 +47,20 @@ use nix::sys::signal::Signal;
 use node::clock::Clock;
 use node::link::{Disconnect, LinkTimeouts, PeerEvent};
 use node::{Event, Node, NodeError};
+use notify::Watchdog;
 use raft::{ClusterId, NodeId};
 use rate_limited_log::RateLimitedLog;
-use resolver::Resolver;
-use seeds::Seeds;
+use signals::{Request, Signals};
 use slow_turns::SlowTurns;
 use stream::{Stream, StreamEnd};
 use wire::limits::WELCOME_BODY_LEN_MAX;
 use wire::{Hello, Kind, PeerFrame, Purpose, Refused, RefusedReason, SessionId};
 use work_queues::work_for;
 
-use crate::apply_trace::ApplyTrace;
-use crate::audit_log::AuditLog;
 use crate::exit::{Exit, Failure, OrExit};
-use crate::logging::Log;
-use crate::notify::{
-    Watchdog, {self},
-};
-use crate::signals::{Request, Signals};
+use crate::logs::apply_trace::ApplyTrace;
+use crate::logs::audit_log::AuditLog;
+use crate::logs::logging::Log;
 
 const CLIENT_LISTENER: Token = Token(0);
 const PEER_LISTENER: Token = Token(1);

@@ -69,7 +69,7 @@ fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
 fn the_right_alerts_fire_in_each_incident() {
     let rules = include_str!("../../packaging/monitoring/alerts.yml");
     for summary in rules.split("summary=\"").skip(1).filter_map(|rest| rest.split('"').next()) {
-        assert!(include_str!("../../wire/src/health.rs").contains(&format!("summary: \"{summary}\"")), "no finding: {summary}");
+        assert!(include_str!("../../wire/src/client/health.rs").contains(&format!("summary: \"{summary}\"")), "no finding: {summary}");
     }
     if host::lacks("promtool", "the_right_alerts_fire_in_each_incident") {
         return;

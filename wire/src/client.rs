@@ -1,21 +1,27 @@
 //! Messages between clients and nodes. Each request has an id; replies may come in any order.
 
+pub mod health;
+pub mod page; // keys with their values, as of one position
+pub mod reasons; // why a node refuses a request
+pub mod status; // the status of a node
+pub mod watch; // changes of keys // what is wrong with a node
+
+use page::{BackupPart, Page};
 use raft::{Index, NodeId};
+use reasons::{BusyReason, RejectedReason};
+use status::NodeStatus;
+use watch::{Change, Watch};
 
 use crate::codec::{Address, DecodeError, Explanation, Field, Later, Many, Name, Reader, Reason, Rest, Variants};
 use crate::command::CallId;
+use crate::command::lease::{KeyLease, LeaseStatus};
+use crate::command::lock::{ClaimState, LockClaim};
+use crate::command::owned_op::OwnedOp;
+use crate::command::user::{Holder, User, UserError};
+use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame};
 use crate::hello::{MemberAddress, write_later_fields};
-use crate::kind::Kind;
-use crate::lease::{KeyLease, LeaseStatus};
 use crate::limits::{COMMAND_LEN_MAX, KEY_LEN_MAX};
-use crate::lock::{ClaimState, LockClaim};
-use crate::owned_op::OwnedOp;
-use crate::page::{BackupPart, Page};
-use crate::reasons::{BusyReason, RejectedReason};
-use crate::status::NodeStatus;
-use crate::user::{Holder, User, UserError};
-use crate::watch::{Change, Watch};
 
 encoded! {
     /// A request of a client.
@@ -535,10 +541,10 @@ impl WriteOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::page::Item;
+    use crate::client::watch::ChangeKind;
+    use crate::command::lease::LeaseId;
     use crate::hex::hex;
-    use crate::lease::LeaseId;
-    use crate::page::Item;
-    use crate::watch::ChangeKind;
 
     const ID: u64 = 0x8877_6655_4433_2211;
 

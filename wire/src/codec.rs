@@ -22,7 +22,7 @@
 use byteorder::{ByteOrder, LE, WriteBytesExt};
 use raft::{ClusterId, DiskId, Incarnation, Index, NodeId, TERM_AND_INDEX_LIMIT, Term};
 
-use crate::kind::Kind;
+use crate::frame::kind::Kind;
 use crate::limits::{ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX};
 
 /// Why bytes cannot be decoded. Offsets count from the first byte passed to the decoder.

@@ -2,18 +2,27 @@
 //!
 //! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table in docs/reference/protocol.md follow from that.
 
-use raft::{Index, NodeId};
+pub(crate) mod key;
+pub mod lease; // leases: keys that are deleted unless the lease is renewed
+pub(crate) mod level; // the level of a cluster
+pub mod lock; // named locks
+pub(crate) mod member; // members, and what they announce
+pub(crate) mod owned_op; // an operation that owns its keys and values
+pub mod transaction; // checks and writes of several keys
+pub mod user; // users and their roles // the limits of keys, and ranges of them
 
+pub use key::{validate_key, validate_keys};
+use lease::{LeaseOp, NewLease};
+pub use level::{ClusterLevel, LEVEL_MAX, OWNERS_LEVEL};
+use lock::LockOp;
+pub use member::{Announce, Member, MemberRole};
+use raft::{Index, NodeId};
+use transaction::{Condition, KeyWrite, Transaction};
+use user::{Author, TokenHash, UserOp};
+
+use crate::client::reasons::RejectedReason;
 use crate::codec::{DecodeError, Field, Many, Reader, newtypes, read_list, write_list};
-pub use crate::key::{validate_key, validate_keys};
-use crate::lease::{LeaseOp, NewLease};
-pub use crate::level::{ClusterLevel, LEVEL_MAX, OWNERS_LEVEL};
 use crate::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
-use crate::lock::LockOp;
-pub use crate::member::{Announce, Member, MemberRole};
-use crate::reasons::RejectedReason;
-use crate::transaction::{Condition, KeyWrite, Transaction};
-use crate::user::{Author, TokenHash, UserOp};
 
 /// Version of the encoding of commands and memberships: the first byte of each.
 pub const COMMAND_VERSION: u8 = 1;
@@ -315,10 +324,10 @@ mod tests {
     use raft::{DiskId, Incarnation, Start};
 
     use super::*;
+    use crate::command::lease::LeaseId;
+    use crate::command::user::Role;
     use crate::hex::hex;
-    use crate::lease::LeaseId;
     use crate::limits::{COMMAND_LEN_MAX, FRAME_BODY_LEN_MAX};
-    use crate::user::Role;
 
     const CALL: CallId = CallId {
         session: SessionId(0x0f0e_0d0c_0b0a_0908_0706_0504_0302_0100),

@@ -64,7 +64,7 @@ macro_rules! encoded {
                 #[cfg(test)]
                 fn rows() -> Vec<Vec<String>> {
                     let fields = [$((stringify!($field), <last!($type $(, $as)?) as Field<'a, $type>>::type_name())),*];
-                    fields.into_iter().map(|(name, type_name)| vec![$crate::document::words(name), type_name]).collect()
+                    fields.into_iter().map(|(name, type_name)| vec![$crate::tests::words(name), type_name]).collect()
                 }
             }
         };
@@ -116,7 +116,7 @@ macro_rules! encoded {
                             $($((stringify!($field), <last!($type $(, $as)?) as Field<'a, $type>>::type_name())),+)?
                         ];
                         rows.push(vec![
-                            stringify!($code).into(), $crate::document::words(stringify!($variant)), $crate::document::inline(&fields)
+                            stringify!($code).into(), $crate::tests::words(stringify!($variant)), $crate::tests::inline(&fields)
                         ]);
                     })*
                     rows

@@ -29,11 +29,13 @@
 //!
 //! After a length above the maximum or a wrong checksum the connection is closed: the start of the next frame is unknown.
 
+pub(crate) mod kind; // kinds of frames
+
 use byteorder::{ByteOrder, LE};
 use crc32c::crc32c;
+use kind::Kind;
 
 use crate::codec::DecodeError;
-use crate::kind::Kind;
 use crate::limits::{FRAME_BODY_LEN_MAX, READ_BUFFER_KEPT_LEN, READ_BUFFER_LEN};
 
 /// Bytes before a frame's body.

@@ -3,10 +3,10 @@
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, Message, NodeId, Start, Term};
 
 use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Reason, Version, decode_start};
+use crate::command::member::Member;
+use crate::command::user::AccessToken;
+use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame};
-use crate::kind::Kind;
-use crate::member::Member;
-use crate::user::AccessToken;
 
 /// Version of the protocol. A node speaks only this one.
 pub const PROTOCOL_VERSION: u16 = 3;
@@ -312,9 +312,9 @@ pub fn decode_peer_welcome(frame: Frame<'_>) -> Result<Result<PeerHello, Refused
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::member::MemberRole;
     use crate::hex::hex;
     use crate::limits::{ADDRESS_LEN_MAX, HELLO_BODY_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, VERSION_LEN_MAX};
-    use crate::member::MemberRole;
 
     fn peer() -> PeerHello {
         PeerHello {

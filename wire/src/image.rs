@@ -25,10 +25,10 @@ use raft::{DiskId, Index, NodeId, Start};
 
 use crate::client::Written;
 use crate::codec::{Address, DecodeError, Field, Later, Name, Reader, Rest, Trailing, decode, decode_start, read_list, write_list};
+use crate::command::lease::LeaseId;
+use crate::command::user::{Holder, User};
 use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
-use crate::lease::LeaseId;
 use crate::limits::{KEY_LEN_MAX, RECORD_LEN_MAX};
-use crate::user::{Holder, User};
 
 /// Version of the format. A node does not load another one.
 pub const IMAGE_VERSION: u8 = 3;

@@ -7,11 +7,11 @@ use raft::{
 
 use crate::client::{Reply, Request};
 use crate::codec::{Address, DecodeError, Field, Reader, Rest, Variants};
+use crate::command::user::Credentials;
+use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame, encode_kind_and_body};
 use crate::hello::Purpose;
-use crate::kind::Kind;
 use crate::limits::SNAPSHOT_CHUNK_LEN_MAX;
-use crate::user::Credentials;
 
 encoded! {
     /// A frame between nodes, after the greeting. The codes are those of `Kind`.

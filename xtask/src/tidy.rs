@@ -42,7 +42,7 @@ const ONCE: [(&str, &str); 12] = [
     // The simulator's disk only wraps the fake one, which is in `data` and passes its tests.
     (" Disk for ", "data/"),
 ];
-const DISK_WINDOW: &str = "chaos/sim/src/disk.rs";
+const DISK_WINDOW: &str = "chaos/sim/src/machine/disk.rs";
 
 fn look_for_doubles(path: &str, text: &str, findings: &mut Vec<String>) {
     for (what, home) in ONCE {
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(findings("chaos/sim/src/x.rs", "pub(crate) struct Sessions {"), 1);
         assert_eq!(findings("chaos/sim/src/x.rs", "impl<T> Disk for Other<T> {"), 1);
         assert_eq!(findings("chaos/sim/src/x.rs", "struct SessionsSeen {"), 0);
-        assert_eq!(findings("chaos/sim/src/disk.rs", "impl Disk for WatchedDisk {"), 0);
+        assert_eq!(findings("chaos/sim/src/machine/disk.rs", "impl Disk for WatchedDisk {"), 0);
         assert_eq!(findings("kvnode/src/x.rs", "pub(crate) struct Sessions {"), 0);
     }
 }

@@ -9,10 +9,11 @@ use crate::broken::{
 use crate::explain::explain;
 use crate::history::History;
 use crate::model::{Action, Event, Key, Prepared};
-use crate::search::{Search, search};
+use crate::tiers::search::{Search, search};
+use crate::tiers::witness::{Witness, witness};
+use crate::tiers::{append, mixed, register, torn, versions};
 use crate::verdict::{Anomaly, GaveUp, Verdict, Violation};
-use crate::witness::{Witness, witness};
-use crate::{Judged, Limits, Refused, append, mixed, register, torn, versions};
+use crate::{Judged, Limits, Refused};
 
 /// Judges a history.
 #[must_use]

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use crate::Limits;
 use crate::history::Call;
-use crate::mixed::Mixed;
 use crate::model::{Action, Event, Key, Prepared};
-use crate::search::{Search, search};
+use crate::tiers::mixed::Mixed;
+use crate::tiers::search::{Search, search};
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation, show, show_value};
 
 /// The limits of the searches for an explanation, which are few and small.

@@ -29,26 +29,18 @@
 //! # Ok::<(), checker::OpError>(())
 //! ```
 
-mod append; // keys that are only appended to
 mod broken; // deliberate errors, for tests
 mod check; // runs the tiers in order
 mod explain; // explains why a search found no order
 mod history; // the calls of the clients, with their results
 mod json; // histories as lines of JSON
 mod limits; // the limits of a search
-mod mixed; // keys that are put and appended to
 mod model; // the sequential model of the store
-mod order; // compares an order with the clock
-mod place; // inserts writes of unknown outcome into a given order
-mod register; // keys that are only put
-mod search; // the search for an order
-mod torn; // reads that show a part of a transaction
 mod verdict; // the verdict and its explanation
-mod versions; // checks versions
-mod witness; // checks the order given by the positions
 
 #[cfg(test)]
 mod tests;
+mod tiers; // the ways to judge a history; `check` tries them in order
 
 pub use check::check;
 pub use history::{Answer, Call, History, Name, Op, OpError, Outcome};

@@ -33,17 +33,17 @@ pub use self::clerks::{CallId, ClerkId, Outcome};
 pub use self::conditions::Conditions;
 pub use self::disks::DiskCopy;
 pub use self::requests::RequestId;
-use crate::disk::Process;
-use crate::event::{Death, Event};
-use crate::failure::{
-    Broken, {self},
-};
-use crate::network_plan::NetworkPlan;
+use crate::clients::workload::Workload;
+use crate::machine::disk::Process;
+use crate::network::traffic::Traffic;
+use crate::plan::network::NetworkPlan;
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;
-use crate::traffic::Traffic;
-use crate::workload::Workload;
+use crate::report::failure::{
+    Broken, {self},
+};
 use crate::world::World;
+use crate::world::event::{Death, Event};
 
 /// The client id of requests by a script, which has no connection.
 pub(crate) const NOBODY: ClientId = ClientId(u64::MAX >> 1);

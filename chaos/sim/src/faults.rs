@@ -1,272 +1,312 @@
-//! Applies the faults of the plan. The affected nodes are looked up now; nothing is random here.
+//! Faults of a cluster, as plain data. A plan holds faults that were drawn ahead, each with all its parameters: if one is left out, the
+//! others stay the same.
 
-use std::rc::Rc;
+pub(crate) mod damage; // bad disks, and whether they are repaired
+pub(crate) mod effects;
+pub(crate) mod former; // the cluster that was lost
+pub(crate) mod inject; // applies faults
+pub(crate) mod kind; // the kinds of faults
+pub(crate) mod lost_majority; // a new cluster after the loss of a majority
+pub(crate) mod moves; // machines that come back on other addresses
+pub(crate) mod recovery; // ends the faults: for a majority, then for all
+pub(crate) mod trigger; // faults that wait for a certain event
+mod words; // faults as text // counts the effects of faults
 
-use clerk::Ask;
-use data::Identity;
-use raft::DiskId;
+use data::fake::Rot;
+use kind::FaultKind;
 
-use crate::disk::WatchedDisk;
-use crate::effects::Effect;
-use crate::event::{Death, Event};
-use crate::fault::{Fault, Moment, Target};
-use crate::stream::stream;
-use crate::trace::tell;
-use crate::trigger::SyncTrigger;
-use crate::world::World;
+use crate::plan::network::LinkQuality;
 
-/// If the condition for the end of a process is not met within this time, the process ends anyway.
-const TRIGGER_WAIT_US_MAX: u64 = 1_000_000;
+/// A fault and its time, microseconds of virtual time.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Planned {
+    pub at_us: u64,
+    pub fault: Fault,
+}
 
-impl World {
-    /// Schedules every fault of the plan.
-    pub(crate) fn plan_faults(&mut self) {
-        for (index, planned) in self.plan.faults.iter().enumerate().map(|(index, planned)| (index, planned.at_us)).collect::<Vec<_>>() {
-            self.after(planned, Event::Fault { index });
+/// The nodes that a fault affects. Roles are looked up when the fault begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Target {
+    /// A position, from 0.
+    Node(usize),
+    /// The leader; node 0 if there is none.
+    Leader,
+    /// So many positions after the leader.
+    BehindLeader(usize),
+    All,
+}
+
+/// When exactly a process ends. If the condition is not met within a second, the process ends then.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Moment {
+    /// Between two inputs.
+    Now,
+    /// After so many further disk operations.
+    AtStep(u64),
+    /// During a sync, after so many thousandths of its duration. Several nodes end at one instant, when most of them are in a sync.
+    InSync(u64),
+}
+
+/// What happens, with all its parameters. `for_us` is the duration of a fault, `down_us` the time until a node is restarted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// A process is killed. Its operating system keeps all written data and closes the connections, so peers notice at once.
+    Kill { target: Target, moment: Moment, down_us: u64 },
+    /// The next follower that requests a read index from its leader is killed after `delay_us` and soon restarted: the reply may reach the
+    /// new process.
+    KillAfterReadRequest { delay_us: u64, down_us: u64 },
+    /// A machine loses power: any part of the data that was not synced may be lost. Its connections are not closed.
+    PowerCut {
+        target: Target,
+        moment: Moment,
+        /// By position of the node.
+        down_us: Vec<u64>,
+    },
+    /// The next node that receives a snapshot loses power at the end of it.
+    PowerCutInInstall {
+        /// Disk operations after the file has got its name.
+        steps: u64,
+        down_us: u64,
+    },
+    /// The next node that removes conflicting entries from its log loses power during the sync of that.
+    PowerCutInTruncation { down_us: u64 },
+    /// A power cut, and further ones during the restarts that follow: recovery itself is interrupted.
+    CrashLoop {
+        target: Target,
+        /// Disk operations between each start and the next power cut.
+        steps: Vec<u64>,
+        down_us: u64,
+    },
+    /// A process is paused: data that is sent to it waits in its sockets.
+    Pause { target: Target, for_us: u64 },
+    /// The event loop of a process wakes up late, by `late_us` at most, again and again.
+    LateTicks { target: Target, late_us: u64, for_us: u64 },
+    /// Links lose all messages.
+    Cut { cut: Cut, for_us: u64 },
+    /// The connections that `from` has opened to `to` are reset, and the data in transit is lost.
+    Reset { from: Target, to: Target },
+    /// A node refuses new connections.
+    RefuseDials { target: Target, for_us: u64 },
+    /// A directed link has another quality for a while.
+    DegradedLink { from: Target, to: Target, quality: LinkQuality, for_us: u64 },
+    /// Messages that were sent seconds ago are delivered again.
+    Replay {
+        from: Target,
+        to: Target,
+        /// The random seed that selects the messages.
+        pick: u64,
+        count: u32,
+    },
+    /// The next `count` syncs of a disk take `sync_us` each.
+    SlowSyncs { target: Target, sync_us: u64, count: u32 },
+    /// A sync fails, and its data is lost at the next power cut at the latest. The node must stop.
+    SyncError {
+        target: Target,
+        /// Successful syncs before that.
+        after_syncs: u64,
+        down_us: u64,
+        /// Time from the beginning of the fault to a power cut, if there is one.
+        power_cut_us: Option<u64>,
+    },
+    /// A write fails after a part of it. The node must stop.
+    WriteError {
+        target: Target,
+        /// Successful writes before that.
+        after_writes: u64,
+        down_us: u64,
+    },
+    /// Another program fills the disk except for `free` bytes, and frees the space later.
+    FullDisk { target: Target, free: u64, for_us: u64 },
+    /// A disk damages a file, at a place that `pick` selects. With `down_us` its process is killed first. Skipped if the intact disks would be no majority.
+    Damage { target: Target, rot: Rot, pick: u64, down_us: Option<u64> },
+    /// A data directory is deleted and created again. Skipped if the unwiped disks would be no majority any more.
+    Wipe { node: usize, down_us: u64 },
+    /// An operator asks for a transfer of leadership. `None`: the leader chooses the next one.
+    TransferLeader { to: Option<Target> },
+    /// SIGTERM: a leader hands over before it ends.
+    Stop { target: Target, down_us: u64 },
+    /// A machine is lost with its disk. After `down_us` an operator gives its place to a new one. Skipped if a change of the members is under way,
+    /// or if the remaining disks would be no majority.
+    LoseMachine { node: usize, down_us: u64 },
+    /// An operator removes a member, and adds a new one in its place. The removed node runs on for `away_us`. Skipped like the loss of a machine.
+    RemoveMember { node: usize, away_us: u64 },
+    /// The first machines of `order`, a majority, are lost for good. After `down_us` the operator makes a new cluster of the best disk that is left.
+    /// `come_back`: then the lost machines come back with their disks. Skipped like the loss of one machine.
+    LoseMajority { order: Vec<usize>, down_us: u64, come_back: bool },
+    /// An operator installs a program that supports levels up to this one, node by node.
+    Install {
+        /// Positions of the nodes.
+        order: Vec<usize>,
+        level: u16,
+        every_us: u64,
+        down_us: u64,
+    },
+    /// An operator pins the level of the cluster, or releases it.
+    PinLevel { level: Option<u16> },
+    /// Machines are shut down, and come back on other addresses: on new ones, or on those of each other.
+    Move {
+        nodes: Vec<usize>,
+        exchange: bool,
+        /// By position of the node.
+        down_us: Vec<u64>,
+    },
+}
+
+/// Which links are cut. `order` holds all positions, shuffled.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Cut {
+    /// All links of one node, in both directions.
+    Isolate(Target),
+    /// The links from a node to the others.
+    Outbound(Target),
+    /// The links from the others to a node.
+    Inbound(Target),
+    /// The link between two nodes.
+    Pair { from: Target, to: Target, both_ways: bool },
+    /// The first nodes of `order` are separated from the others.
+    Halves {
+        order: Vec<usize>,
+        /// The number of nodes on the first side.
+        first: usize,
+        /// The leader is moved to the front of `order`.
+        leader_first: bool,
+    },
+    /// Two sides. Only the first node of `order` is connected to both.
+    Bridge { order: Vec<usize> },
+    /// Every node is connected to a majority, and no two nodes to the same one.
+    MajoritiesRing { order: Vec<usize> },
+}
+
+impl Fault {
+    pub fn kind(&self) -> FaultKind {
+        match self {
+            Fault::Kill { .. } | Fault::KillAfterReadRequest { .. } => FaultKind::Kills,
+            Fault::PowerCut { .. } | Fault::PowerCutInInstall { .. } | Fault::PowerCutInTruncation { .. } => FaultKind::PowerCuts,
+            Fault::CrashLoop { .. } => FaultKind::CrashLoops,
+            Fault::Pause { .. } => FaultKind::Pauses,
+            Fault::LateTicks { .. } => FaultKind::LateTicks,
+            Fault::Cut { .. } => FaultKind::Cuts,
+            Fault::Reset { .. } => FaultKind::Resets,
+            Fault::RefuseDials { .. } => FaultKind::RefusedDials,
+            Fault::DegradedLink { .. } => FaultKind::DegradedLinks,
+            Fault::Replay { .. } => FaultKind::Replays,
+            Fault::SlowSyncs { .. } => FaultKind::SlowSyncs,
+            Fault::SyncError { .. } => FaultKind::SyncErrors,
+            Fault::WriteError { .. } => FaultKind::WriteErrors,
+            Fault::FullDisk { .. } => FaultKind::FullDisks,
+            Fault::Damage { .. } => FaultKind::Damage,
+            Fault::Wipe { .. } => FaultKind::Wipes,
+            Fault::TransferLeader { .. } | Fault::Stop { .. } => FaultKind::Transfers,
+            Fault::LoseMachine { .. } => FaultKind::Replacements,
+            Fault::RemoveMember { .. } => FaultKind::Removals,
+            Fault::LoseMajority { .. } => FaultKind::Recoveries,
+            Fault::Install { .. } | Fault::PinLevel { .. } => FaultKind::Upgrades,
+            Fault::Move { .. } => FaultKind::Moves,
         }
     }
+}
 
-    pub(crate) fn leader(&self) -> Option<usize> {
-        // If two nodes claim to lead, the one with the higher term does.
-        let leads = |host: &crate::host::Host| host.process.as_ref().filter(|node| node.raft().is_leader()).map(|node| node.raft().term());
-        let leaders = self.hosts.iter().enumerate().filter_map(|(position, host)| leads(host).map(|term| (term, position)));
-        leaders.max().map(|(_, position)| position)
-    }
-
-    fn targets(&self, target: Target) -> Vec<usize> {
-        target.positions(self.hosts.len(), self.leader())
-    }
-
-    fn reset_all(&mut self, pairs: Vec<(usize, usize)>) {
-        for (from, to) in pairs {
-            self.report.effects[Effect::ConnectionReset] += u64::from(self.reset(from, to));
+impl Cut {
+    /// The directed links, as (from, to), that are cut in a cluster of this size with this leader.
+    pub fn links(&self, node_count: usize, leader: Option<usize>) -> Vec<(usize, usize)> {
+        let one = |target: Target| target.positions(node_count, leader)[0];
+        let all = (0..node_count).flat_map(|from| (0..node_count).map(move |to| (from, to))).filter(|(from, to)| from != to);
+        match self {
+            Cut::Isolate(target) => all.filter(|(from, to)| *from == one(*target) || *to == one(*target)).collect(),
+            Cut::Outbound(target) => all.filter(|(from, _)| *from == one(*target)).collect(),
+            Cut::Inbound(target) => all.filter(|(_, to)| *to == one(*target)).collect(),
+            Cut::Pair { from, to, both_ways } => {
+                let (from, mut to) = (one(*from), one(*to));
+                if from == to {
+                    to = (to + 1) % node_count;
+                }
+                all.filter(|link| *link == (from, to) || *both_ways && *link == (to, from)).collect()
+            }
+            Cut::Halves { order, first, leader_first } => {
+                let mut order = order.clone();
+                if let (true, Some(leader)) = (*leader_first, leader) {
+                    order.sort_by_key(|node| *node != leader);
+                }
+                let side = &order[..*first];
+                all.filter(|(from, to)| side.contains(from) != side.contains(to)).collect()
+            }
+            Cut::Bridge { order } => {
+                let (bridge, side) = (order[0], &order[1..1 + (node_count - 1) / 2]);
+                let is_bridged = |node: &usize| *node == bridge;
+                all.filter(|(from, to)| !is_bridged(from) && !is_bridged(to) && side.contains(from) != side.contains(to)).collect()
+            }
+            Cut::MajoritiesRing { order } => {
+                let place = |node: usize| order.iter().position(|other| *other == node).expect("an order of all positions");
+                // A node and so many neighbours on either side are a majority.
+                let reach = (node_count / 2).div_ceil(2);
+                let distance = |a: usize, b: usize| {
+                    let apart = place(a).abs_diff(place(b));
+                    apart.min(node_count - apart)
+                };
+                // Three nodes on a ring are all neighbours: there the link between the first and the last is cut.
+                let is_cut = |a: usize, b: usize| match node_count {
+                    3 => place(a).abs_diff(place(b)) == 2,
+                    _ => distance(a, b) > reach,
+                };
+                all.filter(|(from, to)| is_cut(*from, *to)).collect()
+            }
         }
     }
+}
 
-    /// Pairs of two different nodes.
-    fn pairs(&self, from: Target, to: Target) -> Vec<(usize, usize)> {
-        let (from, to) = (self.targets(from), self.targets(to));
-        from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))).filter(|(from, to)| from != to).collect()
-    }
-
-    pub(crate) fn fault(&mut self, index: usize) {
-        if self.calm {
-            return;
-        }
-        let fault = self.plan.faults[index].fault.clone();
-        tell!(self, "fault: {fault}");
-        match &fault {
-            Fault::Kill { target, moment, down_us } => {
-                for node in self.targets(*target) {
-                    self.kill_at(node, Death::Process, *moment, *down_us);
-                }
-            }
-            Fault::PowerCut { target, moment, down_us } => {
-                self.report.effects[Effect::AllPowerLost] += u64::from(*target == Target::All);
-                let victims: Vec<(usize, u64)> = self.targets(*target).into_iter().map(|node| (node, down_us[node])).collect();
-                match *moment {
-                    Moment::InSync(permille) => self.cut_power_in_sync(victims, permille),
-                    _ => victims.into_iter().for_each(|(node, down_us)| self.kill_at(node, Death::Power, *moment, down_us)),
-                }
-            }
-            Fault::KillAfterReadRequest { delay_us, down_us } => self.triggers.after_read_request.push((*delay_us, *down_us)),
-            Fault::PowerCutInTruncation { down_us } => self.triggers.in_truncation.push(*down_us),
-            Fault::PowerCutInInstall { steps, down_us } => self.triggers.in_install.push((*steps, *down_us)),
-            Fault::CrashLoop { target, steps, down_us } => {
-                for node in self.targets(*target) {
-                    self.hosts[node].crash_loop = (steps.iter().copied().collect(), *down_us);
-                    self.kill_at(node, Death::Power, Moment::Now, *down_us);
-                }
-            }
-            Fault::Pause { target, for_us } => {
-                for node in self.targets(*target).into_iter().filter(|node| self.hosts[*node].process.is_some()).collect::<Vec<_>>() {
-                    self.report.pauses += 1;
-                    self.report.effects[Effect::Paused] += 1;
-                    self.pause(node, self.now_us + for_us);
-                }
-            }
-            Fault::LateTicks { target, late_us, for_us } => {
-                for node in self.targets(*target) {
-                    self.hosts[node].late = (self.now_us + for_us, *late_us);
-                }
-            }
-            Fault::Cut { cut, for_us } => {
-                let links = cut.links(self.hosts.len(), self.leader());
-                self.report.cuts += u64::from(!links.is_empty());
-                self.report.effects[Effect::LinkCut] += u64::from(!links.is_empty());
-                self.network.cut(&links);
-                tell!(self, "the network is cut: {}", self.network);
-                self.after(*for_us, Event::Mend { links: links.into() });
-            }
-            Fault::Reset { from, to } => self.reset_all(self.pairs(*from, *to)),
-            Fault::RefuseDials { target, for_us } => {
-                for node in self.targets(*target) {
-                    self.hosts[node].refuses_until_us = self.now_us + for_us;
-                    // Peers dial only if their connections are down.
-                    self.reset_all((0..self.hosts.len()).filter(|peer| *peer != node).map(|peer| (peer, node)).collect());
-                }
-            }
-            Fault::DegradedLink { from, to, quality, for_us } => {
-                for (from, to) in self.pairs(*from, *to) {
-                    self.report.effects[Effect::DegradedLink] += 1;
-                    self.network.set_temporary_quality(from, to, Some((index as u64, *quality)));
-                    self.after(*for_us, Event::TemporaryQualityEnds { from, to, number: index as u64 });
-                }
-            }
-            Fault::Replay { from, to, pick, count } => {
-                for (from, to) in self.pairs(*from, *to) {
-                    for (place, packet) in (0..).zip(self.network.pick_old(from, to, *pick, *count)) {
-                        self.after(50 * place, Event::Deliver { packet });
-                    }
-                }
-            }
-            Fault::SlowSyncs { target, sync_us, count } => {
-                for node in self.targets(*target) {
-                    self.hosts[node].slow_syncs = (*count, *sync_us);
-                }
-            }
-            Fault::SyncError { target, after_syncs, down_us, power_cut_us } => {
-                for node in self.targets(*target).into_iter().filter(|node| self.hosts[*node].process.is_some()).collect::<Vec<_>>() {
-                    self.hosts[node].error_down_us = *down_us;
-                    self.hosts[node].disk.fail_sync_after(*after_syncs);
-                    if let Some(power_cut_us) = power_cut_us {
-                        self.after(*power_cut_us, Event::PowerCut { node, down_us: *down_us });
-                    }
-                }
-            }
-            Fault::WriteError { target, after_writes, down_us } => {
-                for node in self.targets(*target).into_iter().filter(|node| self.hosts[*node].process.is_some()).collect::<Vec<_>>() {
-                    self.hosts[node].error_down_us = *down_us;
-                    self.hosts[node].disk.fail_write_after(*after_writes);
-                }
-            }
-            Fault::FullDisk { target, free, for_us } => {
-                for node in self.targets(*target) {
-                    let host = &mut self.hosts[node];
-                    host.fill_disk(*free);
-                    self.report.full_disks += 1;
-                    self.report.effects[Effect::FullDisk] += u64::from(host.process.is_some());
-                    self.after(*for_us, Event::Room { node });
-                }
-            }
-            Fault::Damage { target, rot, pick, down_us } => self.damage(self.targets(*target)[0], *rot, *pick, *down_us),
-            Fault::Wipe { node, down_us } => self.wipe(*node, Some(*down_us), index),
-            Fault::TransferLeader { to } => {
-                let to = to.map(|to| self.hosts[self.targets(to)[0]].identity.name.clone());
-                self.ask_as_operator(Ask::TransferLeader { to });
-            }
-            Fault::Stop { target, down_us } => {
-                for node in self.targets(*target) {
-                    self.stop(node, self.hosts[node].incarnation, *down_us);
-                }
-            }
-            Fault::LoseMachine { node, down_us } => self.lose_machine(*node, *down_us),
-            Fault::RemoveMember { node, away_us } => self.remove_member(*node, *away_us),
-            Fault::LoseMajority { order, down_us, come_back } => self.lose_majority(order, *down_us, *come_back),
-            Fault::Install { order, level, every_us, down_us } => {
-                for (place, node) in (0..).zip(order) {
-                    self.after(place * every_us, Event::Install { node: *node, level: *level, down_us: *down_us });
-                }
-            }
-            Fault::PinLevel { level } => {
-                self.ask_as_operator(Ask::PinLevel { level: *level });
-            }
-            Fault::Move { nodes, exchange, down_us } => self.move_machines(nodes, *exchange, down_us),
+impl Target {
+    /// The positions of the nodes in a cluster of this size with this leader.
+    pub fn positions(self, node_count: usize, leader: Option<usize>) -> Vec<usize> {
+        match self {
+            Target::Node(node) => vec![node % node_count],
+            Target::Leader => vec![leader.unwrap_or(0)],
+            Target::BehindLeader(places) => vec![(leader.unwrap_or(0) + places) % node_count],
+            Target::All => (0..node_count).collect(),
         }
     }
+}
 
-    /// Ends a process now, or after a number of disk operations.
-    fn kill_at(&mut self, node: usize, death: Death, moment: Moment, down_us: u64) {
-        let host = &mut self.hosts[node];
-        match moment {
-            Moment::AtStep(steps) if host.process.is_some() => {
-                host.planned_death = Some((death, down_us));
-                host.disk.stop_after(steps);
-                self.kill_later(TRIGGER_WAIT_US_MAX, death, &[(node, down_us)]);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn heard(cut: &Cut, node_count: usize, leader: Option<usize>) -> Vec<Vec<usize>> {
+        let cut = cut.links(node_count, leader);
+        let hears = |to: usize| (0..node_count).filter(|from| *from == to || !cut.contains(&(*from, to))).collect();
+        (0..node_count).map(hears).collect()
+    }
+
+    #[test]
+    fn in_a_ring_every_node_hears_a_different_majority() {
+        for node_count in [5, 7] {
+            let ring = Cut::MajoritiesRing { order: (0..node_count).rev().collect() };
+            let heard = heard(&ring, node_count, None);
+            for (node, hears) in heard.iter().enumerate() {
+                assert!(hears.len() > node_count / 2 && hears.len() < node_count, "{node_count}: {node} hears {hears:?}");
+                assert_eq!(heard.iter().filter(|other| *other == hears).count(), 1, "{heard:?}");
             }
-            _ => self.kill(node, death, Some(down_us)),
         }
+        assert_eq!(heard(&Cut::MajoritiesRing { order: vec![0, 1, 2] }, 3, None), [vec![0, 1], vec![0, 1, 2], vec![1, 2]]);
     }
 
-    /// Cuts the power of these machines at one instant, when most of them are in the middle of a sync.
-    fn cut_power_in_sync(&mut self, victims: Vec<(usize, u64)>, permille: u64) {
-        self.kill_later(TRIGGER_WAIT_US_MAX, Death::Power, &victims);
-        self.triggers.in_sync.push(SyncTrigger { victims, permille, until_us: self.now_us + TRIGGER_WAIT_US_MAX });
+    #[test]
+    fn the_bridge_node_hears_both_sides_which_do_not_hear_each_other() {
+        let heard = heard(&Cut::Bridge { order: vec![2, 0, 4, 1, 3] }, 5, None);
+        assert_eq!(heard, [vec![0, 2, 4], vec![1, 2, 3], vec![0, 1, 2, 3, 4], vec![1, 2, 3], vec![0, 2, 4]]);
     }
 
-    /// Called when a sync begins; `took_us` is its duration.
-    pub(crate) fn fire_sync_triggers(&mut self, node: usize, took_us: u64) {
-        self.triggers.in_sync.retain(|trigger| self.now_us < trigger.until_us);
-        let is_victim = |(victim, _): &(usize, u64)| *victim == node;
-        let syncs = |(victim, _): &&(usize, u64)| self.hosts[*victim].syncing && self.hosts[*victim].process.is_some();
-        let is_due = |trigger: &SyncTrigger| {
-            trigger.victims.iter().any(is_victim) && trigger.victims.len() < 2 * trigger.victims.iter().filter(syncs).count()
-        };
-        if let Some(due) = self.triggers.in_sync.iter().position(is_due) {
-            let SyncTrigger { victims, permille, .. } = self.triggers.in_sync.remove(due);
-            self.kill_later(took_us * permille / 1000, Death::Power, &victims);
-        }
+    #[test]
+    fn a_partition_can_put_the_leader_into_the_minority() {
+        let halves = Cut::Halves { order: vec![0, 1, 2, 3, 4], first: 2, leader_first: true };
+        assert_eq!(heard(&halves, 5, Some(3))[3], [0, 3]);
+        assert_eq!(heard(&halves, 5, None)[3], [2, 3, 4]);
     }
 
-    /// Called when a node requests a read index from its leader.
-    pub(crate) fn fire_read_triggers(&mut self, node: usize) {
-        if let Some((delay_us, down_us)) = self.triggers.after_read_request.pop() {
-            self.kill_later(delay_us, Death::Process, &[(node, down_us)]);
-        }
-    }
-
-    /// Called when the sync after a log truncation has begun.
-    pub(crate) fn fire_truncation_triggers(&mut self, node: usize) {
-        if let Some(down_us) = self.triggers.in_truncation.pop() {
-            self.kill_later(1, Death::Power, &[(node, down_us)]);
-        }
-    }
-
-    /// Ends processes after a delay, unless they have been restarted by then.
-    pub(crate) fn kill_later(&mut self, delay_us: u64, death: Death, victims: &[(usize, u64)]) {
-        for &(node, down_us) in victims {
-            let incarnation = self.hosts[node].incarnation;
-            self.after(delay_us, Event::Kill { node, incarnation, death, down_us });
-        }
-    }
-
-    /// Deletes a data directory and creates it again. At most a minority is wiped: what a majority has forgotten is lost by contract.
-    pub(crate) fn wipe(&mut self, node: usize, down_us: Option<u64>, number: usize) {
-        if self.hosts[node].wiped || !self.may_lose_disk(node) {
-            return;
-        }
-        *(if self.formed { &mut self.report.late_wipes } else { &mut self.report.early_wipes }) += 1;
-        self.report.effects[Effect::Wiped] += 1;
-        tell!(self, "the directory of n{} is deleted and created again", node + 1);
-        self.kill(node, Death::Process, down_us);
-        // Members that joined later, and those of a recovered cluster, begin with an empty log.
-        let is_first_member = self.former.is_none() && self.hosts[node].identity.node.0 <= self.hosts.len() as u64;
-        let host = &mut self.hosts[node];
-        let disk_id = DiskId(u128::from(stream(self.plan.seed, &format!("wipe {number}")).u64(..)));
-        let identity = Identity { disk_id, ..host.identity.clone() };
-        let mut disk = WatchedDisk::new();
-        let created = if is_first_member {
-            data::init(&mut disk, &identity, &node::first_entry(&identity.members))
-        } else {
-            data::init_empty(&mut disk, &identity)
-        };
-        created.expect("an empty disk takes a node");
-        self.checker.wiped(identity.node);
-        host.set_disk(identity, disk);
-        host.wiped = true;
-    }
-
-    /// Whether the cluster keeps its data without the disk of this node: a majority of the disks must be left, and all nodes must be members.
-    pub(crate) fn may_lose_disk(&self, node: usize) -> bool {
-        let lost = self.hosts.iter().enumerate().filter(|(other, host)| *other != node && (host.wiped || host.damage.is_some())).count();
-        self.member_change.is_none() && 2 * (lost + 1) < self.hosts.len()
-    }
-
-    pub(crate) fn mend(&mut self, links: &Rc<[(usize, usize)]>) {
-        if !self.calm {
-            self.network.mend(links);
-            tell!(self, "a cut is over, cut now: {}", self.network);
-            self.cuts_healed();
-        }
+    #[test]
+    fn a_one_way_cut_has_one_direction() {
+        assert_eq!(Cut::Outbound(Target::Node(1)).links(3, None), [(1, 0), (1, 2)]);
+        assert_eq!(Cut::Inbound(Target::Leader).links(3, Some(1)), [(0, 1), (2, 1)]);
+        assert_eq!(Cut::Pair { from: Target::Leader, to: Target::BehindLeader(1), both_ways: false }.links(3, Some(2)), [(2, 0)]);
+        assert_eq!(Cut::Pair { from: Target::Node(0), to: Target::Node(0), both_ways: true }.links(3, None), [(0, 1), (1, 0)]);
     }
 }

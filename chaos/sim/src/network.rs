@@ -6,21 +6,26 @@
 //! connection does: every message travels on its own and may be lost, duplicated or reordered, or arrive after a restart of its sender.
 //! Raft must tolerate both.
 
+pub(crate) mod addresses; // the addresses of machines
+pub(crate) mod links; // connections between nodes, opened and closed as the server does
+pub(crate) mod peers; // messages between nodes
+pub(crate) mod traffic; // counts messages and bytes between nodes
+
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::rc::Rc;
 use std::time::Instant;
 
+use addresses::Address;
 use fastrand::Rng;
 use node::PeerLinks;
 use node::link::LinkAction;
 use wire::Purpose;
 
-use crate::addresses::Address;
-use crate::fault_kind::FaultKind;
-use crate::network_plan::{LinkQuality, NetworkPlan};
+use crate::faults::kind::FaultKind;
 use crate::plan::Plan;
-use crate::stream::stream;
+use crate::plan::network::{LinkQuality, NetworkPlan};
+use crate::plan::stream::stream;
 
 /// A message in transit.
 #[derive(Clone, Debug)]

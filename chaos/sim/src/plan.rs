@@ -4,23 +4,27 @@
 //! A plan is data: the properties of clocks, links and disks, and a schedule of faults. Random numbers that are drawn during a run come from
 //! separate streams, one per purpose: leaving out one fault or one client does not change the random numbers of the others.
 
+pub(crate) mod network; // the quality of the links
+pub(crate) mod profile; // profiles: which faults a seed may draw
+pub(crate) mod schedule; // draws the faults of a plan
+pub(crate) mod shrink; // finds a smaller plan that fails in the same way
+pub(crate) mod stream; // independent random number streams
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use fastrand::Rng;
+use network::{LinkQuality, NetworkPlan};
 use node::link::LinkTimeouts;
 use node::{Bounds, LINK_OUTPUT_BYTES_MAX, MaxLogBytes};
+use profile::Profile;
+use schedule::Scope;
+use stream::stream;
 
-use crate::fault::{Fault, Planned, Target};
-use crate::fault_kind::FaultKind;
-use crate::network_plan::{LinkQuality, NetworkPlan};
-use crate::profile::Profile;
-use crate::schedule::{
-    Scope, {self},
-};
-use crate::stream::stream;
-use crate::workload::{Weights, Workload};
+use crate::clients::workload::{Weights, Workload};
+use crate::faults::kind::FaultKind;
+use crate::faults::{Fault, Planned, Target};
 
 /// The settings of one run. Times in microseconds of virtual time.
 #[derive(Clone, Debug)]

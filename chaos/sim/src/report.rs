@@ -1,7 +1,14 @@
 //! The results of a run.
 
-use crate::effects::Effects;
-use crate::reached::Reached;
+pub(crate) mod failure; // a violated rule, as a value
+pub(crate) mod reached; // counts rare paths
+pub(crate) mod seconds; // virtual time as text
+pub(crate) mod trace; // the events as text, and their digest
+pub(crate) mod words; // frames as short text
+
+use reached::Reached;
+
+use crate::faults::effects::Effects;
 
 /// Counters of a run. They show whether the run has tested anything.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -1,13 +1,13 @@
 //! Runs a plan in slices of virtual time: between two slices the caller may inspect the run, print its state, or stop.
 
-use crate::failure::{
+use crate::faults::recovery::bound_us;
+use crate::machine::view::NodeView;
+use crate::plan::Plan;
+use crate::report::Report;
+use crate::report::failure::{
     Broken, Failure, FailureKind, {self},
 };
-use crate::plan::Plan;
-use crate::recovery::bound_us;
-use crate::report::Report;
-use crate::trace::Keep;
-use crate::view::NodeView;
+use crate::report::trace::Keep;
 use crate::world::World;
 
 /// A run in progress. The number of slices does not affect the result.

@@ -1,30 +1,33 @@
 //! The clock, the nodes and the events between them. Events are handled one at a time. After each, the affected node is driven until it has
 //! no work left, and is checked.
 
+pub(crate) mod event; // the events of the simulation
+pub(crate) mod queue; // the event queue
+
 use data::InitialMember;
+use event::{Death, Event};
 use fastrand::Rng;
+use queue::Queue;
 use raft::NodeId;
 use wire::PeerFrame;
 use wire::frame::FrameBuffer;
 use wire::limits::FRAME_BODY_LEN_MAX;
 
-use crate::addresses::{Address, Addresses};
-use crate::check::Checker;
-use crate::clerk::Clerks;
+use crate::checks::Checker;
+use crate::clients::clerk::Clerks;
+use crate::clients::hostile::Hostile;
+use crate::clients::pending_change::PendingChange;
 use crate::cluster::Conditions;
-use crate::event::{Death, Event};
-use crate::former::Former;
-use crate::host::Host;
-use crate::hostile::Hostile;
+use crate::faults::former::Former;
+use crate::faults::trigger::Triggers;
+use crate::machine::Host;
 use crate::network::Network;
-use crate::pending_change::PendingChange;
+use crate::network::addresses::{Address, Addresses};
+use crate::network::traffic::Traffic;
 use crate::plan::Plan;
-use crate::queue::Queue;
+use crate::plan::stream::stream;
 use crate::report::Report;
-use crate::stream::stream;
-use crate::trace::Trace;
-use crate::traffic::Traffic;
-use crate::trigger::Triggers;
+use crate::report::trace::Trace;
 
 /// Whether a script loses this frame from one node to another.
 type Loses = Box<dyn FnMut(usize, usize, &PeerFrame<'_>) -> bool>;

@@ -15,7 +15,7 @@ use super::thread::{BufferEvent, Call, now_us};
 use crate::answer::{Answer, Reading};
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
-use crate::transaction::{Keys, Transaction, Writes};
+use crate::handle::transaction::{Keys, Transaction, Writes};
 
 /// The longest time that a write stays in the buffer.
 const FLUSH_AFTER: Duration = Duration::from_millis(50);

@@ -19,8 +19,8 @@ use crate::ask::Ask;
 use crate::driver::Driver;
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
+use crate::handle::transaction::{Keys, Transaction, run_until_done};
 use crate::range::Range;
-use crate::transaction::{Keys, Transaction, run_until_done};
 use crate::transport::micros;
 
 /// Settings of a cache.

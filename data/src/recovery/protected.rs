@@ -15,21 +15,21 @@
 use raft::{CoverageMarks, EntryId, HardState, Index};
 
 use super::{LogStart, Recovered, Recovery, Replay, batch_bytes, corrupt, io_error, list_segments, open, remove_garbage, to_usize};
-use crate::batch::{BatchFields, BatchHeader, SegmentBatches, read_batches_from};
+use crate::directory::identity::{Identity, is_protected};
+use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, create_anew, is_lost, salvage, write_zeros};
 use crate::error::{BatchDamage, Damage, Missing, OpenError};
-use crate::free_segments::FreeSegments;
-use crate::identity::{Identity, is_protected};
 use crate::limits::{BLOCK_LEN, PROTECTED_SEGMENT_LEN_MIN, SEGMENT_LEN_MAX};
-use crate::promised::{PROMISED, Promised};
-use crate::salt::Salt;
-use crate::segment::{HeaderError, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
-use crate::segment_name::{LOG_DIR, SegmentName};
-use crate::snapshot::{SNAPSHOT_DIR, snapshot_path};
-use crate::snapshots::{
+use crate::log::batch::{BatchFields, BatchHeader, SegmentBatches, read_batches_from};
+use crate::log::free_segments::FreeSegments;
+use crate::log::salt::Salt;
+use crate::log::segment::{HeaderError, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
+use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::spare::Spare;
+use crate::snapshot::files::{
     DAMAGED, SnapshotFiles, Snapshots, open_error, {self},
 };
-use crate::spare::Spare;
+use crate::snapshot::{SNAPSHOT_DIR, snapshot_path};
 use crate::store::{Notice, Repairs};
 
 /// See [`super::verify`].
@@ -196,7 +196,7 @@ impl Loss {
 }
 
 fn survey(disk: &mut dyn Disk, promised: &Promised) -> Result<Survey, OpenError> {
-    let (found, bad_snapshots) = snapshots::survey_intact(disk, promised.segment.cluster_id)?;
+    let (found, bad_snapshots) = files::survey_intact(disk, promised.segment.cluster_id)?;
     let mut log = LogReader::read(disk, promised)?;
     let snapshot = found.newest.map(|newest| newest.meta.last);
     // Entries after a gap follow the snapshot only if the one before them was committed.

@@ -12,15 +12,14 @@
 
 use raft::{EntryId, HardState, Index, Terms};
 
-use crate::batch::BatchFields;
+use crate::disk::garbage::Garbage;
 use crate::disk::is_lost;
 use crate::error::{OpenError, StoreError};
-use crate::free_segments::Recycling;
-use crate::garbage::Garbage;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
-use crate::segment_name::{LOG_DIR, SegmentName};
-use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, snapshot_path};
-use crate::snapshots;
+use crate::log::batch::BatchFields;
+use crate::log::free_segments::Recycling;
+use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, files, snapshot_path};
 use crate::store::{HARD_STATE_LEN, Store, io_error};
 
 impl Store {
@@ -322,7 +321,7 @@ impl Store {
     /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`: there is none.
     pub fn load_snapshot(&mut self, mut each: impl FnMut(&[u8])) -> Result<Option<SnapshotMeta>, OpenError> {
         let Some(SnapshotInfo { meta, .. }) = self.snapshot() else { return Ok(None) };
-        snapshots::load(&mut *self.disk, self.identity.cluster_id, meta.last, |_, content| each(content)).map(|()| Some(meta))
+        files::load(&mut *self.disk, self.identity.cluster_id, meta.last, |_, content| each(content)).map(|()| Some(meta))
     }
 
     fn snapshot_index(&self) -> Index {

@@ -2,15 +2,15 @@
 
 use raft::{EntryId, Start};
 
+use crate::directory::identity::{IDENTITY, IDENTITY_COPY, write_copy};
+use crate::directory::promised::{PROMISED, Promised, Roster};
+use crate::directory::starts::STARTS;
 use crate::disk::remove_existing;
 use crate::error::StoreError;
-use crate::free_segments::FreeSegments;
-use crate::identity::{IDENTITY, IDENTITY_COPY, write_copy};
 use crate::limits::{BLOCK_LEN, PROTECTED_SEGMENT_LEN_MIN};
-use crate::promised::{PROMISED, Promised, Roster};
-use crate::segment_name::{LOG_DIR, SegmentName};
-use crate::snapshots::{is_no_space, store_error};
-use crate::starts::STARTS;
+use crate::log::free_segments::FreeSegments;
+use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::snapshot::files::{is_no_space, store_error};
 use crate::store::Store;
 
 const BLOCK: u64 = BLOCK_LEN as u64;

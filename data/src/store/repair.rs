@@ -8,16 +8,16 @@ use std::io;
 use nix::libc;
 use raft::Index;
 
+use crate::directory::identity::{Identity, bad_copies, write_copy};
+use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, is_lost, salvage, salvage_file};
 use crate::error::StoreError;
-use crate::identity::{Identity, bad_copies, write_copy};
 use crate::limits::{BLOCK_LEN, SCRUB_SLICE_LEN};
-use crate::promised::{PROMISED, Promised};
-use crate::scrub::{Scrub, SegmentCheck, SnapshotCheck};
-use crate::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::snapshot::files::{is_no_space, store_error};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotDecoder, snapshot_path};
-use crate::snapshots::{is_no_space, store_error};
 use crate::store::Store;
+use crate::store::scrub::{Scrub, SegmentCheck, SnapshotCheck};
 
 /// Something that an operator should know.
 #[derive(Clone, PartialEq, Eq, Debug)]

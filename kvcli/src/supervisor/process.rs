@@ -20,8 +20,8 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, close, getpgrp, setsid};
 
 use super::{NAME, Order, Report, caught_signals, descendants};
+use crate::calls::interrupts::Interrupts;
 use crate::failure::Failure;
-use crate::interrupts::Interrupts;
 
 /// The pause between rounds of SIGKILL: a process may have forked meanwhile.
 const WAIT_MIN: Duration = Duration::from_millis(5);

@@ -9,8 +9,8 @@ use std::thread;
 use std::time::Instant;
 
 use raft::{ClusterId, Index, NodeId, Term};
+use wire::client::status::MemberStatus;
 use wire::limits::FRAME_BODY_LEN_MAX;
-use wire::status::MemberStatus;
 use wire::{
     BusyReason, CallId, Command, Condition, Expect, FrameBuffer, Item, Kind, MemberAddress, MemberRole, NodeStatus, Op, Page,
     RefusedReason, RejectedReason, Reply, Request, RoleName, Scan, SessionId, Value, Welcome, WriteOutcome, Written,

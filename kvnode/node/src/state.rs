@@ -6,19 +6,13 @@ mod caches; // finds the claims of caches that a write concerns
 pub(crate) mod hash; // the hash function of the digest
 pub(crate) mod history; // the latest changes of keys
 pub(crate) mod image; // conversion to and from the content of a snapshot
-pub(crate) mod key; // a key that is quick to compare
 pub(crate) mod keyspace; // keys, and what writes do to them
-mod leaf; // adjacent keys and values in one piece of memory
 pub(crate) mod leases; // leases, and which keys belong to them
 pub(crate) mod locks; // named locks and their queues
-mod map; // the ordered map of keys
+pub(crate) mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
-mod separators; // finds the leaf of a key
-mod session_map; // finds a session by its id
 pub(crate) mod sessions; // makes a repeated call run only once
-mod slot; // the value, version and lease of a key
-mod sorted_keys; // a list of keys that is quick to search
 pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
 

@@ -1,8 +1,8 @@
 //! The reply to a status request.
 
+use wire::client::health::{Context, Finding, findings};
+use wire::client::status::{MemberStatus, NodeSetup, NodeStatus, RoleName};
 use wire::command::MemberRole;
-use wire::health::{Context, Finding, findings};
-use wire::status::{MemberStatus, NodeSetup, NodeStatus, RoleName};
 
 use crate::node::Node;
 

@@ -10,17 +10,17 @@ use wire::{RejectedReason, Reply, RequestError};
 
 use super::Server;
 use super::connection::{CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
-use super::greeting_slots::GreetingSlots;
 use super::limits::{
     CLIENT_IDLE_MAX, CLIENT_REQUEST_MAX, CLIENT_SMALL_REPLY_LEN, CLIENT_STALLED_MAX, CLIENT_STALLED_WHEN_FULL_MAX, GREETING_MAX,
     LONG_PIPELINE_BYTES_MIN, TURN_CONNECTION_BYTES_MAX, TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX,
 };
 use super::network::client_id;
 use super::stream::StreamEnd;
+use crate::server::admission::greeting_slots::GreetingSlots;
 
 impl Server {
     /// Reads requests of a client, within its limits.
-    pub(super) fn serve_client(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
+    pub(crate) fn serve_client(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
         let Some(client) = self.network.client(key) else { return Ok(ReadStatus::Drained) };
         if client.http.is_none() && self.node.is_restricted() {
             // Its user may have been added or removed since.
@@ -91,13 +91,13 @@ impl Server {
     }
 
     /// Tells the node which clients have room for replies again.
-    pub(super) fn resume_replies(&mut self) {
+    pub(crate) fn resume_replies(&mut self) {
         let Server { node, network, .. } = self;
         network.clients_with_room(|key| node.client_has_room(client_id(key)));
     }
 
     /// Closes connections that have timed out. Runs once a second.
-    pub(super) fn close_timed_out(&mut self, now: Instant) {
+    pub(crate) fn close_timed_out(&mut self, now: Instant) {
         self.network.release_buffers();
         self.greeting_slots.iter_mut().for_each(GreetingSlots::forget_unused);
         if !self.network.queues(ListenerKind::Client).closing.is_empty() {

@@ -12,10 +12,10 @@ use slotmap::new_key_type;
 use tls::Refusal;
 use wire::{DecodeError, Frame, FrameBuffer, FrameError, Purpose, Refused, RefusedReason, RequestError};
 
-use super::greeting_slots::GreetingSlot;
 use super::http::exchange::Exchange;
 use super::limits::{CLIENT_IN_FLIGHT_MAX, CLIENT_OUTPUT_BYTES_MAX, TURN_CONNECTION_BYTES_MAX};
 use super::stream::{Output, Stream, StreamEnd};
+use crate::server::admission::greeting_slots::GreetingSlot;
 
 new_key_type! {
     /// Keys are never reused, so that a late event or reply cannot reach another connection.

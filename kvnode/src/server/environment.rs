@@ -15,7 +15,7 @@ use crate::exit::Failure;
 
 impl Server {
     /// Waits for events, then runs one turn. Returns the signal that stops the node, if there was one.
-    pub(super) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Failure> {
+    pub(crate) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Failure> {
         self.take_events(events, self.until_next_turn(Instant::now()))?;
         let mut sockets = Sockets::new(self, events);
         turn(&mut sockets)?;
@@ -28,7 +28,7 @@ impl Server {
     }
 
     /// Drives the node until it has no work left, without reading a socket.
-    pub(super) fn finish_work(&mut self) -> Result<(), NodeError> {
+    pub(crate) fn finish_work(&mut self) -> Result<(), NodeError> {
         finish_work(&mut Sockets::new(self, &mut Events::with_capacity(0)))
     }
 }
@@ -131,7 +131,7 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::server::turns::{greeted_client, in_flight, server};
+    use crate::server::tests::{greeted_client, in_flight, server};
 
     #[test]
     fn a_long_turn_reads_a_request_that_came_after_its_first_poll() {

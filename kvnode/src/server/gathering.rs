@@ -16,7 +16,7 @@ use crate::exit::Failure;
 
 impl Server {
     /// Reads requests while writes keep arriving. If the batch is then smaller than the last one, waits for more: for half the time of the last sync at most.
-    pub(super) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
+    pub(crate) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
         let Some(wait_us) = self.node.gather_us().filter(|_| self.node.raft().log().unsaved_bytes() > 0) else { return Ok(()) };
         let until = Instant::now() + Duration::from_micros(GATHER_US_MAX);
         let mut wait_left = Duration::from_micros(wait_us);

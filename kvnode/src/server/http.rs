@@ -58,7 +58,7 @@ fn task(head: &Head<'_>, now: Index) -> Task {
 
 impl Server {
     /// Handles the next request of an HTTP client, or goes on with the last one. After the last response it ends the connection.
-    pub(super) fn serve_http(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
+    pub(crate) fn serve_http(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
         let Some(Client { http: Some(exchange), paused, .. }) = self.network.client(key) else { return Ok(ReadStatus::Drained) };
         if exchange.goes_on {
             *paused = true;
@@ -220,7 +220,7 @@ impl Server {
     }
 
     /// Repeats the requests that have failed since the last tick.
-    pub(super) fn retry_http(&mut self, now: Instant) {
+    pub(crate) fn retry_http(&mut self, now: Instant) {
         for key in std::mem::take(&mut self.network.retries) {
             if let Some(Client { http: Some(exchange), in_flight: 1.., .. }) = self.network.client(key) {
                 self.node.request(client_id(key), 0, exchange.ask.request(), self.clock.micros(now));
@@ -229,7 +229,7 @@ impl Server {
     }
 
     /// Ends requests that have waited for too long. Runs once a second.
-    pub(super) fn end_late_requests(&mut self, now: Instant) {
+    pub(crate) fn end_late_requests(&mut self, now: Instant) {
         let is_late = |connection: &Connection| match &connection.state {
             ConnectionState::Client(Client { http: Some(exchange), in_flight: 1.., .. }) => exchange.is_late(now),
             _ => false,

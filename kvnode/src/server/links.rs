@@ -1,5 +1,8 @@
 //! The outgoing connections to all peers, three to each: what is due, and when to log that a peer is lost or back.
 
+pub(crate) mod resolver; // name lookups
+pub(crate) mod seeds; // the addresses of `--peer`
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

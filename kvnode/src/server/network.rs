@@ -23,8 +23,8 @@ use super::limits::{
 };
 use super::stream::Output;
 use super::work_queues::{WorkQueues, work_for};
-use crate::apply_trace::ApplyTrace;
-use crate::audit_log::AuditLog;
+use crate::logs::apply_trace::ApplyTrace;
+use crate::logs::audit_log::AuditLog;
 
 pub(crate) struct Network {
     registry: Registry,

@@ -6,10 +6,10 @@ use raft::RoleName;
 use wire::PeerHello;
 
 use super::Server;
-use crate::notify;
+use crate::server::notify;
 
 impl Server {
-    pub(super) fn log_events(&mut self, events: &[Event]) {
+    pub(crate) fn log_events(&mut self, events: &[Event]) {
         for event in events {
             match event {
                 Event::Formed => tracing::info!("all members are known: the cluster is formed"),

@@ -9,7 +9,7 @@ const KEPT_MAX: usize = 3;
 const AGE_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Messages of peers.
     Peers,
     /// New connections and requests, and the wait for more of them.
@@ -26,7 +26,7 @@ pub(super) enum Step {
 
 const STEP_NAMES: [&str; 6] = ["peers", "clients", "sync", "apply", "send", "files"];
 
-pub(super) struct Turn {
+pub(crate) struct Turn {
     /// The end of the last step.
     at: Instant,
     /// By `Step`.
@@ -34,17 +34,17 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    pub(super) fn begin(now: Instant) -> Turn {
+    pub(crate) fn begin(now: Instant) -> Turn {
         Turn { at: now, times: Default::default() }
     }
 
     /// The time since the last step belongs to this one.
-    pub(super) fn end_step(&mut self, step: Step) {
+    pub(crate) fn end_step(&mut self, step: Step) {
         self.add(step, self.at.elapsed());
     }
 
     /// A part of the time since the last step belongs to this one.
-    pub(super) fn add(&mut self, step: Step, time: Duration) {
+    pub(crate) fn add(&mut self, step: Step, time: Duration) {
         self.times[step as usize] += time;
         self.at += time;
     }
@@ -56,10 +56,10 @@ impl Turn {
 
 /// The slowest first.
 #[derive(Default)]
-pub(super) struct SlowTurns(Vec<Turn>);
+pub(crate) struct SlowTurns(Vec<Turn>);
 
 impl SlowTurns {
-    pub(super) fn add(&mut self, turn: Turn) {
+    pub(crate) fn add(&mut self, turn: Turn) {
         self.0.retain(|kept| turn.at < kept.at + AGE_MAX);
         if self.0.get(KEPT_MAX - 1).is_none_or(|fastest| fastest.total() < turn.total()) {
             self.0.push(turn);
@@ -69,7 +69,7 @@ impl SlowTurns {
     }
 
     /// The rank of a turn, from 1, the name of a step, and its time.
-    pub(super) fn steps(&self) -> impl Iterator<Item = (usize, &'static str, Duration)> {
+    pub(crate) fn steps(&self) -> impl Iterator<Item = (usize, &'static str, Duration)> {
         self.0.iter().zip(1..).flat_map(|(turn, rank)| STEP_NAMES.into_iter().zip(turn.times).map(move |(name, time)| (rank, name, time)))
     }
 }

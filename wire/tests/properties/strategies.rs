@@ -392,7 +392,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                 level,
                 level_max: 1,
                 refused: String::new(),
-                setup: formed.then_some(wire::status::NodeSetup {
+                setup: formed.then_some(wire::client::status::NodeSetup {
                     disk_free_bytes: Some(n[0]),
                     election_us: n[1],
                     heartbeat_us: n[2],

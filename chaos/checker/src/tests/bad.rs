@@ -5,11 +5,11 @@ use fastrand::Rng;
 use super::make::{Execution, Shape, Workload, found, key, make};
 use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
-use crate::search::{Search, search};
+use crate::tiers::search::{Search, search};
+use crate::tiers::witness::{Witness, witness};
 use crate::verdict::Anomaly::{
     *, {self},
 };
-use crate::witness::{Witness, witness};
 use crate::{Limits, OPS_MAX, Verdict, check};
 
 /// Changes an execution on a key of its choice; returns the anomalies that are correct names for it. `None`: the execution has no suitable place.

@@ -9,8 +9,8 @@ use super::bad::only;
 use super::make::{WORKLOADS, Workload, key, several};
 use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
-use crate::search::{Search, search};
-use crate::witness::{Witness, witness};
+use crate::tiers::search::{Search, search};
+use crate::tiers::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
 
 /// Values and versions.

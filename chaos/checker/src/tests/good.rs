@@ -5,8 +5,8 @@ use fastrand::Rng;
 use super::make::{Execution, Shape, WORKLOADS, Workload, make};
 use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
-use crate::search::{Search, search};
-use crate::witness::{Witness, witness};
+use crate::tiers::search::{Search, search};
+use crate::tiers::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
 
 fn shapes(rng: &mut Rng) -> Vec<Shape> {

@@ -5,11 +5,11 @@ use fastrand::Rng;
 use super::good::executions;
 use crate::history::{Answer, Call, History, Op};
 use crate::model::Prepared;
+use crate::tiers::witness::{Witness, witness};
 use crate::verdict::Anomaly::{
     *, {self},
 };
 use crate::verdict::show_against;
-use crate::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
 
 fn put(value: &str) -> Call {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use raft::Index;
 use wire::command::SessionId;
 
-use crate::ledger::Ledger;
+use crate::checks::ledger::Ledger;
 
 /// See the [module](self).
 #[derive(Default)]

@@ -4,8 +4,8 @@ use checker::Verdict;
 use clerk::{Answer, Ask, ClerkError};
 
 use super::{Cluster, said};
-use crate::failure;
-use crate::history::history;
+use crate::checks::history::history;
+use crate::report::failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ClerkId(pub(crate) u64);

@@ -4,9 +4,9 @@ use data::fake::Rot;
 use data::limits::BLOCK_LEN;
 
 use super::{Cluster, said};
-use crate::disk::WatchedDisk;
-use crate::failure;
+use crate::machine::disk::WatchedDisk;
 use crate::plan::DiskPlan;
+use crate::report::failure;
 
 /// See [`Cluster::copy_disk`].
 pub struct DiskCopy(WatchedDisk);

@@ -4,9 +4,9 @@ use raft::{EntryId, Index};
 use wire::{CallId, Op, Reply, Request, SessionId};
 
 use super::{Cluster, NOBODY, said};
-use crate::disk::Process;
-use crate::environment::Source;
-use crate::failure;
+use crate::machine::disk::Process;
+use crate::machine::environment::Source;
+use crate::report::failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct RequestId(u64);

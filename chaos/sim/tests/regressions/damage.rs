@@ -3,7 +3,7 @@
 use data::fake::Rot;
 use sim::Cluster;
 use wire::Op;
-use wire::health::{Context, findings};
+use wire::client::health::{Context, findings};
 
 use crate::cluster;
 

@@ -8,8 +8,8 @@ use wire::{Request, Scan};
 use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{ClientId, RequestId};
 use crate::state::history::ChangeRef;
-use crate::state::key::Key;
 use crate::state::locks::ClaimId;
+use crate::state::map::key::Key;
 
 pub(crate) struct WaitingRead {
     pub(crate) request: RequestId,

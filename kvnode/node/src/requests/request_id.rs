@@ -21,7 +21,7 @@ pub(crate) struct Caller {
 
 /// A pending request of a client, which its reply is sent to.
 #[derive(Clone, Debug)]
-pub struct RequestId {
+pub(crate) struct RequestId {
     pub(crate) client: ClientId,
     /// Chosen by the client, or by the follower that has forwarded it.
     pub(crate) request_id: u64,

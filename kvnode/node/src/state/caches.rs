@@ -23,7 +23,7 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    pub(super) fn insert(&mut self, prefix: &[u8], token: Index, shared: bool, user: &str) {
+    pub(crate) fn insert(&mut self, prefix: &[u8], token: Index, shared: bool, user: &str) {
         let claims = self.by_prefix.entry(prefix.into()).or_default();
         claims.tokens.insert(token);
         claims.shared = shared;
@@ -31,7 +31,7 @@ impl Caches {
         *self.counts.entry(user.to_owned()).or_default() += 1;
     }
 
-    pub(super) fn remove(&mut self, token: Index, user: &str) {
+    pub(crate) fn remove(&mut self, token: Index, user: &str) {
         let Some(prefix) = self.prefixes.remove(&token) else { return };
         if self.by_prefix.get_mut(&prefix).is_some_and(|claims| claims.tokens.remove(&token) && claims.tokens.is_empty()) {
             self.by_prefix.remove(&prefix);

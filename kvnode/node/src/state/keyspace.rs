@@ -9,20 +9,20 @@ use std::rc::Rc;
 use crc32c::{crc32c, crc32c_append};
 use raft::Index;
 use wire::client::{Value, WriteError, WriteOutcome, Written};
+use wire::command::transaction::{Condition, KeyWrite, Transaction};
 use wire::command::{Expect, Op};
 use wire::image::KeyImage;
 use wire::limits::{ENDED_PER_ENTRY_MAX, VALUE_LEN_MAX};
-use wire::transaction::{Condition, KeyWrite, Transaction};
 use wire::{ChangeKind, ClaimState, Holder, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Role, User};
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
 use crate::state::history::History;
-use crate::state::key::Key;
 use crate::state::leases::{Ended, Leases};
 use crate::state::locks::{ClaimId, Listed, Locks};
 use crate::state::map::Map;
-use crate::state::slot::{NewValue, Slot};
+use crate::state::map::key::Key;
+use crate::state::map::slot::{NewValue, Slot};
 use crate::state::views::{LiveMap, Slice, ViewId, Views};
 
 /// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most keys need a sixth of this. The separator of a

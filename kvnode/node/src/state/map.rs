@@ -2,15 +2,22 @@
 //!
 //! A full leaf is split and an empty one is removed. Leaves are never merged: each but the last has only the memory that its records need.
 
+pub(crate) mod key; // a key that is quick to compare
+pub(crate) mod leaf; // adjacent keys and values in one piece of memory
+pub(crate) mod separators; // finds the leaf of a key
+pub(crate) mod slot; // the value, version and lease of a key
+pub(crate) mod sorted_keys; // a list of keys that is quick to search
+
 use std::ops::Bound::{
     Excluded, Included, {self},
 };
 
-use crate::state::key::Key;
-use crate::state::leaf::Leaf;
-use crate::state::separators::{RangeId, Separators};
-use crate::state::slot::{NewValue, Slot};
-use crate::state::sorted_keys::common_len;
+use key::Key;
+use leaf::Leaf;
+use separators::{RangeId, Separators};
+use slot::{NewValue, Slot};
+use sorted_keys::common_len;
+
 use crate::state::views::LiveMap;
 
 pub(crate) struct Map {
@@ -176,7 +183,7 @@ mod tests {
     use wire::LeaseId;
 
     use super::*;
-    use crate::state::leaf::LEAF_LEN_MAX;
+    use crate::state::map::leaf::LEAF_LEN_MAX;
 
     fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
         Slot { value: NewValue { kept_len: 0, added }, checksum: 7, version: 8, modified: Index(9), lease: None }

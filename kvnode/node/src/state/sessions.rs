@@ -8,11 +8,14 @@
 //! A session belongs to the user that has opened it. A full table evicts a session of the user with the most, and raises only that user's horizon. So a user
 //! who opens many sessions ends none of another who has few.
 
+pub(crate) mod session_map; // finds a session by its id
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use byteorder::{ByteOrder, LE};
 use raft::{CoverageMarks, Index};
+use session_map::SessionMap;
 use smallvec::SmallVec;
 use wire::client::Written;
 use wire::command::{CallId, SessionId};
@@ -21,7 +24,6 @@ use wire::limits::SESSION_WINDOW;
 
 use crate::limits::Bounds;
 use crate::state::hash::{mix, mix_name};
-use crate::state::session_map::SessionMap;
 use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 
 #[derive(Default)]
@@ -547,7 +549,7 @@ mod counting {
     }
 
     /// Bytes that `work` has allocated on this thread and not freed.
-    pub(super) fn kept_by(work: impl FnOnce()) -> usize {
+    pub(crate) fn kept_by(work: impl FnOnce()) -> usize {
         let before = KEPT.get();
         work();
         KEPT.get().wrapping_sub(before)

@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 
 use super::head::Head;
 use super::response::Response;
+use crate::config::settings::matches_any;
 use crate::server::Server;
-use crate::settings::matches_any;
 
 impl Server {
     /// The response, if a foreign page may have caused this request.
-    pub(super) fn refuse_web_page(&self, head: &Head<'_>, is_encrypted: bool) -> Option<Response<'static>> {
+    pub(crate) fn refuse_web_page(&self, head: &Head<'_>, is_encrypted: bool) -> Option<Response<'static>> {
         let is_member = |origin: &str| {
             let page = origin.split_once("://").map_or("", |(_, page)| page);
             let loopback = page.strip_prefix("localhost:").map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST));

@@ -26,7 +26,7 @@ enum Verb {
 }
 
 /// `now` is the present position. `Err`: the response.
-pub(super) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
+pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
     match head.path {
         "/kv" | "/kv/" | "/watch" if head.method != "GET" => Err(Response::not_allowed("GET")),
         "/kv" | "/kv/" => list(head.query).map(Task::Ask),

@@ -27,13 +27,13 @@ struct Line<'a> {
     remaining_ms: Option<u64>,
 }
 
-pub(super) fn item(item: &Item, out: &mut Vec<u8>) {
+pub(crate) fn item(item: &Item, out: &mut Vec<u8>) {
     let lease = item.lease.as_ref();
     let (lease, remaining_ms) = (lease.map(|lease| lease.lease.0.get()), lease.map(|lease| lease.remaining_ms));
     write(Line { modified: Some(item.modified.0), lease, remaining_ms, ..line(&item.key, Some(&item.value), item.version) }, out);
 }
 
-pub(super) fn change(change: &Change, out: &mut Vec<u8>) {
+pub(crate) fn change(change: &Change, out: &mut Vec<u8>) {
     let (event, has_value) = match change.kind {
         ChangeKind::Put => ("put", true),
         ChangeKind::Append => ("append", true),

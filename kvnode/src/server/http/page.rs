@@ -22,7 +22,7 @@ struct Member<'a> {
     leads: bool,
 }
 
-pub(super) fn page() -> Response<'static> {
+pub(crate) fn page() -> Response<'static> {
     let response = Response { status: "200 OK", fields: String::new(), body: Cow::Borrowed(PAGE) };
     // Only the page's own inline script may run.
     let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; img-src data:; connect-src http: https:";
@@ -30,7 +30,7 @@ pub(super) fn page() -> Response<'static> {
 }
 
 impl Server {
-    pub(super) fn members(&self) -> Response<'static> {
+    pub(crate) fn members(&self) -> Response<'static> {
         let (state, own) = (self.node.state(), self.node.hello(None).node);
         let member = |(id, name)| Member {
             name,

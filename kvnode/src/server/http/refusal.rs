@@ -6,7 +6,7 @@ use super::response::Response;
 use crate::server::limits::HTTP_BODY_LEN_MAX;
 
 /// Nothing was changed, unless the status is 504.
-pub(super) fn refusal(reply: &Reply) -> Response<'static> {
+pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
     match reply {
         Reply::LeadershipLost => unknown(),
         Reply::NotLeader { .. } => unavailable("there is no leader that this node can reach"),
@@ -36,20 +36,20 @@ fn rejected(reason: RejectedReason) -> Response<'static> {
     }
 }
 
-pub(super) fn too_long() -> Response<'static> {
+pub(crate) fn too_long() -> Response<'static> {
     Response::text("413 Content Too Large", format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"))
 }
 
-pub(super) fn too_many() -> Response<'static> {
+pub(crate) fn too_many() -> Response<'static> {
     later("429 Too Many Requests", "too many requests are waiting")
 }
 
 /// For a write: it may still happen.
-pub(super) fn unknown() -> Response<'static> {
+pub(crate) fn unknown() -> Response<'static> {
     Response::text("504 Gateway Timeout", "unknown: it may have happened")
 }
 
-pub(super) fn unavailable(why: &str) -> Response<'static> {
+pub(crate) fn unavailable(why: &str) -> Response<'static> {
     later("503 Service Unavailable", why)
 }
 

@@ -7,16 +7,16 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use node::metrics::{CONTENT_TYPE, Metrics};
 use wire::Purpose;
-use wire::health::{Rule, SHARED_SETTINGS};
+use wire::client::health::{Rule, SHARED_SETTINGS};
 
 use super::response::Response;
-use crate::memory;
+use crate::config::memory;
 use crate::server::Server;
 use crate::server::connection::{ConnectionState, ListenerKind};
 
 impl Server {
     /// `origin`: the address of the web page whose script asks. It is the status page of a member.
-    pub(super) fn metrics(&self, origin: Option<&str>) -> Response<'static> {
+    pub(crate) fn metrics(&self, origin: Option<&str>) -> Response<'static> {
         let mut metrics = Metrics::default();
         self.node.add_metrics(&mut metrics);
         let findings = self.node.findings(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());

@@ -17,7 +17,7 @@ use wire::Reply;
 use crate::server::connection::{Connection, ConnectionState, ListenerKind};
 use crate::server::limits::{CLIENT_REQUEST_MAX, GREETING_MAX, HTTP_ANSWER_MAX, HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, HTTP_HEADERS_MAX};
 use crate::server::network::client_id;
-use crate::server::{HTTP_LISTENER, Server, turns};
+use crate::server::{HTTP_LISTENER, Server, tests};
 
 /// A node that leads its cluster of one.
 struct Host {
@@ -29,7 +29,7 @@ struct Host {
 impl Host {
     fn start() -> Host {
         let dir = tempfile::tempdir().unwrap();
-        let mut host = Host { server: *turns::server(dir.path()), events: Events::with_capacity(100), _dir: dir };
+        let mut host = Host { server: *tests::server(dir.path()), events: Events::with_capacity(100), _dir: dir };
         while host.server.node.state().level().level < wire::LEVEL_MAX {
             host.turn();
         }

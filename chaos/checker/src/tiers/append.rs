@@ -1,0 +1,257 @@
+//! Keys that are only appended to, with unique values: a read shows the whole order, so no search is necessary.
+//!
+//! The longest read gives the order of the appends that it shows; every other read must show a prefix of it. This gives every operation a
+//! position, and only the positions and the clock remain to be compared. Appends that no read shows come after all reads.
+
+use crate::history::Call;
+use crate::model::{Action, Event, Key, Prepared};
+use crate::tiers::order;
+use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
+use crate::{Judged, Refused};
+
+/// The append of a value.
+#[derive(Clone, Copy)]
+pub(crate) enum By {
+    /// An event's index.
+    Event(usize),
+    /// An operation that was refused.
+    Refused(usize),
+}
+
+/// The appended values, if every value of the key can be split into them in only one way.
+pub(crate) struct Words {
+    /// In order.
+    words: Vec<(Vec<u8>, By)>,
+    /// Values are split from the end, because some words are prefixes of others, and none is a suffix.
+    backwards: bool,
+}
+
+impl Words {
+    pub(crate) fn new(mut words: Vec<(Vec<u8>, By)>) -> Option<Words> {
+        for backwards in [false, true] {
+            if backwards {
+                words.iter_mut().for_each(|(word, _)| word.reverse());
+            }
+            words.sort_by(|a, b| a.0.cmp(&b.0));
+            // In byte order, a word that is a prefix of others is directly followed by one of them.
+            if words.windows(2).all(|pair| !pair[1].0.starts_with(&pair[0].0)) {
+                return Some(Words { words, backwards });
+            }
+        }
+        None
+    }
+
+    /// Splits `value` into words, each with its length.
+    pub(crate) fn cut(&self, value: &[u8]) -> Option<Vec<(By, usize)>> {
+        let mut value = value.to_vec();
+        if self.backwards {
+            value.reverse();
+        }
+        let (mut found, mut rest) = (Vec::new(), &value[..]);
+        while !rest.is_empty() {
+            let (word, by) = self.words[..self.words.partition_point(|(word, _)| word.as_slice() <= rest)].last()?;
+            rest = rest.strip_prefix(word.as_slice())?;
+            found.push((*by, word.len()));
+        }
+        if self.backwards {
+            found.reverse();
+        }
+        Some(found)
+    }
+}
+
+/// The events of one key.
+struct Case<'a, 'h> {
+    prepared: &'a Prepared<'h>,
+    key: Key,
+    events: &'a [Event<'h>],
+}
+
+pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], refused: &[Refused<'_>]) -> Judged {
+    let mut words = Vec::new();
+    let mut longest: Option<usize> = None;
+    for (index, event) in events.iter().enumerate() {
+        match event.does {
+            Action::Append { value, .. } if !value.is_empty() => words.push((value.to_vec(), By::Event(index))),
+            Action::Read { found, .. } if found != Some(b"") => {
+                if longest.is_none_or(|longest| len(&events[longest]) < len(event)) {
+                    longest = Some(index);
+                }
+            }
+            _ => return Judged::NotMine,
+        }
+    }
+    for (id, write) in refused {
+        match write {
+            Call::Append { value, .. } if !value.is_empty() => words.push((value.clone(), By::Refused(*id))),
+            _ => {}
+        }
+    }
+    let Some(words) = Words::new(words) else { return Judged::NotMine };
+    match (Case { prepared, key, events }).judge(&words, longest) {
+        Some(violation) => Judged::Broken(violation),
+        None => Judged::Fits,
+    }
+}
+
+fn found<'h>(event: &Event<'h>) -> &'h [u8] {
+    match event.does {
+        Action::Read { found, .. } => found.unwrap_or_default(),
+        _ => b"",
+    }
+}
+
+fn len(event: &Event<'_>) -> usize {
+    found(event).len()
+}
+
+impl Case<'_, '_> {
+    fn judge(&self, words: &Words, longest: Option<usize>) -> Option<Box<Violation>> {
+        let order = match longest {
+            Some(longest) => match self.cut(words, longest) {
+                Ok(order) => order,
+                Err(violation) => return Some(violation),
+            },
+            None => Vec::new(),
+        };
+        // The number of appends in a read, by its length in bytes.
+        let mut ends = vec![0];
+        ends.extend(order.iter().scan(0, |end, (_, len)| {
+            *end += len;
+            Some(*end)
+        }));
+        let mut ranked = Vec::with_capacity(self.events.len());
+        let mut shown = vec![false; self.events.len()];
+        for (place, (index, _)) in order.iter().enumerate() {
+            shown[*index] = true;
+            ranked.push((2 * place + 1, *index));
+        }
+        for (index, event) in self.events.iter().enumerate() {
+            if let Action::Append { .. } = event.does {
+                if !shown[index] && !event.maybe {
+                    ranked.push((2 * order.len() + 1, index));
+                }
+                continue;
+            }
+            let longest = longest.expect("there is a read");
+            if !found(&self.events[longest]).starts_with(found(event)) {
+                return Some(self.fork(words, longest, index));
+            }
+            match ends.binary_search(&len(event)) {
+                Ok(count) => ranked.push((2 * count, index)),
+                Err(_) => return Some(self.cut(words, index).err().unwrap_or_else(|| self.torn(longest, index))),
+            }
+        }
+        let (behind, ahead) = order::contradiction(self.events, ranked)?;
+        Some(self.late(&order, &shown, behind, ahead))
+    }
+
+    /// The appends that a read shows, with their lengths; each must exist and occur only once.
+    fn cut(&self, words: &Words, read: usize) -> Result<Vec<(usize, usize)>, Box<Violation>> {
+        let id = self.events[read].id;
+        let Some(cut) = words.cut(found(&self.events[read])) else {
+            return Err(self.violation(Anomaly::PhantomValue, &[id], &[Explanation::Of(id, "shows bytes that no call appended".into())]));
+        };
+        let mut seen = vec![false; self.events.len()];
+        let mut order = Vec::with_capacity(cut.len());
+        for (by, len) in cut {
+            let index = match by {
+                By::Event(index) => index,
+                By::Refused(op) => {
+                    let why = Explanation::Of(id, "shows the value of an append that was refused".into());
+                    return Err(self.violation(Anomaly::PhantomValue, &[id, op], &[why]));
+                }
+            };
+            if std::mem::replace(&mut seen[index], true) {
+                let append = self.events[index].id;
+                let why = Explanation::Of(id, format!("shows {} twice; it was appended once", self.word(index)));
+                return Err(self.violation(Anomaly::Duplicate, &[id, append], &[why]));
+            }
+            order.push((index, len));
+        }
+        Ok(order)
+    }
+
+    fn word(&self, append: usize) -> String {
+        match self.events[append].does {
+            Action::Append { value, .. } => show(value),
+            _ => String::new(),
+        }
+    }
+
+    /// Two reads, neither of which is a prefix of the other.
+    fn fork(&self, words: &Words, one: usize, other: usize) -> Box<Violation> {
+        let orders = match (self.cut(words, one), self.cut(words, other)) {
+            (Ok(one), Ok(other)) => [one, other],
+            (Err(violation), _) | (_, Err(violation)) => return violation,
+        };
+        let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();
+        let [one, other] = [one, other].map(|read| self.events[read].id);
+        let mut ops = vec![one, other];
+        let mut why = vec![Explanation::Text(format!("Appends that both show in the same order, from the first: {common}"))];
+        for (read, order) in [one, other].into_iter().zip(&orders) {
+            if let Some((append, _)) = order.get(common) {
+                ops.push(self.events[*append].id);
+                why.push(Explanation::Of(read, format!("then shows {}", self.word(*append))));
+            }
+        }
+        why.push(Explanation::Text("An append adds at the end, so a single copy cannot have shown both".into()));
+        self.violation(Anomaly::Fork, &ops, &why)
+    }
+
+    fn torn(&self, longest: usize, read: usize) -> Box<Violation> {
+        let [longest, read] = [longest, read].map(|read| self.events[read].id);
+        self.violation(Anomaly::PhantomValue, &[read, longest], &[Explanation::Of(read, "shows only a part of an append".into())])
+    }
+
+    /// `behind` comes after `ahead` in the order that the reads show, but had returned before `ahead` was called.
+    fn late(&self, order: &[(usize, usize)], shown: &[bool], behind: usize, ahead: usize) -> Box<Violation> {
+        let [last, first] = [behind, ahead].map(|index| &self.events[index]);
+        let is_append = |event: &Event<'_>| matches!(event.does, Action::Append { .. });
+        let mut ops = vec![first.id, last.id];
+        let mut why = vec![Explanation::Before(last.id, first.id)];
+        let anomaly = match (is_append(last), is_append(first)) {
+            (true, true) => {
+                why.push(Explanation::Of(last.id, format!("comes after {} in every read that shows both", self.word(ahead))));
+                let both = self.events.iter().find(|event| len(event) > 0 && order.iter().map(|(_, len)| len).sum::<usize>() == len(event));
+                ops.extend(both.map(|event| event.id));
+                if shown[behind] { Anomaly::ReorderedWrites } else { Anomaly::LostWrite }
+            }
+            (true, false) if shown[behind] => {
+                why.push(Explanation::Of(first.id, format!("does not show {}", self.word(behind))));
+                let seen = self.events.iter().find(|event| len(event) > len(first));
+                if let Some(seen) = seen {
+                    ops.push(seen.id);
+                    why.push(Explanation::Of(seen.id, "does".into()));
+                }
+                Anomaly::StaleRead
+            }
+            (true, false) => {
+                why.push(Explanation::Of(first.id, format!("does not show {}, nor does any other read", self.word(behind))));
+                Anomaly::LostWrite
+            }
+            (false, true) => {
+                why.push(Explanation::Of(last.id, format!("shows {} before any call appended it", self.word(ahead))));
+                Anomaly::PhantomValue
+            }
+            (false, false) => {
+                let (append, _) = order[self.count(order, first)];
+                ops.push(self.events[append].id);
+                why.push(Explanation::Of(last.id, format!("shows {}", self.word(append))));
+                why.push(Explanation::Of(first.id, format!("no longer does: it shows {}", show_value(Some(found(first))))));
+                Anomaly::NonMonotonicRead
+            }
+        };
+        self.violation(anomaly, &ops, &why)
+    }
+
+    /// The number of appends that a read shows.
+    fn count(&self, order: &[(usize, usize)], read: &Event<'_>) -> usize {
+        let mut left = len(read);
+        order.iter().take_while(|(_, len)| left.checked_sub(*len).map(|less| left = less).is_some()).count()
+    }
+
+    fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
+        Violation::new(self.prepared.history, anomaly, Some(self.prepared.keys[self.key]), ops, why)
+    }
+}

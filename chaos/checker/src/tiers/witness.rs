@@ -1,0 +1,260 @@
+//! Checks the order given by the positions: replays it on the model and compares it with the clock.
+//!
+//! A write is at its position; a read comes after the writes up to its own. A write of unknown outcome without a position is inserted where an
+//! answer needs it ([`crate::tiers::place`]). If the replay succeeds, the history is linearizable, even if the positions were invented: they are only a
+//! hint at the order. If it fails, the other tiers find out what was violated.
+
+use std::ops::RangeInclusive;
+
+use crate::limits::Limits;
+use crate::model::{Action, Event, Key, Model, Prepared};
+use crate::tiers::order;
+use crate::tiers::place::{Next, Placed, place};
+use crate::tiers::versions::{
+    Ceiling, Known, Unplaced, {self},
+};
+use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
+
+pub(crate) enum Witness {
+    Fits,
+    /// No contradiction, but some answers have no position.
+    Untold,
+    Broken {
+        violation: Box<Violation>,
+        key: Option<Key>,
+        /// Whether no position of the writes of unknown outcome can resolve the contradiction.
+        certain: bool,
+        /// Whether the contradiction is with the clock, not with the answers.
+        by_time: bool,
+    },
+}
+
+pub(crate) fn witness(prepared: &Prepared<'_>, limits: &Limits) -> Witness {
+    let events = &prepared.events;
+    let is_untold = |event: &&Event<'_>| event.position.is_none() && !event.maybe;
+    let mut ranked: Vec<((u64, bool), usize)> = Vec::with_capacity(events.len());
+    for (index, event) in events.iter().enumerate() {
+        ranked.extend(event.position.map(|position| ((position, event.does.only_reads()), index)));
+    }
+    ranked.sort_unstable();
+    let untold = key_set(events.iter().filter(is_untold).filter(|event| !event.does.only_reads()));
+    let replay = Replay { prepared, order: &ranked, untold };
+    if let Some((violation, key)) = replay.shared_position().or_else(|| replay.against_the_clock()) {
+        return Witness::Broken { violation, key, certain: true, by_time: true };
+    }
+    match replay.run(limits) {
+        Witness::Fits if events.iter().any(|event| is_untold(&event)) => Witness::Untold,
+        said => said,
+    }
+}
+
+/// The keys of events, in order.
+fn key_set<'e, 'h: 'e>(events: impl Iterator<Item = &'e Event<'h>>) -> Vec<Key> {
+    let mut keys: Vec<Key> = events.flat_map(|event| event.does.parts().iter().filter_map(Action::key)).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}
+
+struct Replay<'a, 'h> {
+    prepared: &'a Prepared<'h>,
+    /// Position, whether the event only reads, and its index.
+    order: &'a [((u64, bool), usize)],
+    /// Keys with certain writes without a position: their events cannot be replayed.
+    untold: Vec<Key>,
+}
+
+impl<'h> Replay<'_, 'h> {
+    fn event(&self, place: usize) -> &Event<'h> {
+        &self.prepared.events[self.order[place].1]
+    }
+
+    fn shared_position(&self) -> Option<(Box<Violation>, Option<Key>)> {
+        let shares = |place: &usize| self.order[*place].0 == self.order[place - 1].0 && !self.order[*place].0.1;
+        let place = (1..self.order.len()).find(shares)?;
+        let [one, other] = [self.event(place - 1), self.event(place)];
+        let why = [Explanation::Text(format!("Both took effect at position {}: there are two logs", self.order[place].0.0))];
+        Some((self.violation(Anomaly::Fork, other.does.key(), &[one.id, other.id], &why), other.does.key()))
+    }
+
+    fn against_the_clock(&self) -> Option<(Box<Violation>, Option<Key>)> {
+        let (behind, ahead) = order::contradiction(&self.prepared.events, self.order.to_vec())?;
+        let [behind, ahead] = [behind, ahead].map(|index| &self.prepared.events[index]);
+        let [late, early] = [behind, ahead].map(|event| event.position.unwrap_or_default());
+        let why = [
+            Explanation::Before(behind.id, ahead.id),
+            Explanation::Of(behind.id, format!("took effect at position {late}")),
+            Explanation::Of(ahead.id, format!("only at {early}")),
+        ];
+        Some((self.violation(order::name(behind, ahead), ahead.does.key(), &[ahead.id, behind.id], &why), ahead.does.key()))
+    }
+
+    fn run(&self, limits: &Limits) -> Witness {
+        let events = &self.prepared.events;
+        let keys = self.prepared.keys.len();
+        // Keys with writes without a position are skipped.
+        let is_untold = |key: Key| self.untold.binary_search(&key).is_ok();
+        let mut aside = key_set(events.iter().filter(|event| event.maybe));
+        aside.retain(|key| !is_untold(*key));
+        let skip = |key: Key| is_untold(key) || aside.binary_search(&key).is_ok();
+        let mut put_aside: Vec<Vec<usize>> = vec![Vec::new(); aside.len()];
+        let mut model = Model::new(0..keys);
+        let ceiling = Ceiling::new(self.prepared);
+        let mut versions = vec![Known::default(); keys];
+        let mut last_write: Vec<Option<usize>> = vec![None; keys];
+        for (place, (_, index)) in self.order.iter().enumerate() {
+            let event = &events[*index];
+            if let Action::Scan { from, to, items } = &event.does {
+                let range = aside.partition_point(|key| key < from)..aside.partition_point(|key| key < to);
+                put_aside[range].iter_mut().for_each(|places| places.push(place));
+                if let Some(key) = model.scan_differs(*from, *to, items, skip) {
+                    let read = event.at_key(key).next().expect("a scan reads every key in its range");
+                    return self.misfit(key, &read, last_write[key], model.value(key));
+                }
+                continue;
+            }
+            // The answers tell what each part did, so each key can be judged alone.
+            for part in event.does.parts() {
+                let key = part.key().expect("not a scan");
+                if is_untold(key) {
+                    continue;
+                }
+                if let Ok(slot) = aside.binary_search(&key) {
+                    if put_aside[slot].last() != Some(&place) {
+                        put_aside[slot].push(place);
+                    }
+                    continue;
+                }
+                let part = event.part(part.clone());
+                if model.apply(&part.does).is_none() {
+                    return self.misfit(key, &part, last_write[key], model.value(key));
+                }
+                if let Some(can) = versions[key].misfit(&part, event.end, Unplaced::default(), &ceiling) {
+                    let violation = self.wrong_version(key, &part, last_write[key], &can);
+                    return Witness::Broken { violation, key: Some(key), certain: true, by_time: true };
+                }
+                if !part.does.only_reads() {
+                    last_write[key] = Some(event.id);
+                }
+            }
+        }
+        self.place_asides(&aside, &put_aside, &ceiling, limits)
+    }
+
+    fn place_asides(&self, aside: &[Key], put_aside: &[Vec<usize>], ceiling: &Ceiling, limits: &Limits) -> Witness {
+        if aside.is_empty() {
+            return Witness::Fits;
+        }
+        let mut over: Vec<u64> = (0..self.order.len()).map(|place| self.event(place).end).collect();
+        for place in (1..over.len()).rev() {
+            over[place - 1] = over[place - 1].min(over[place]);
+        }
+        // The writes of unknown outcome on each key. Those of a transaction happen together, or not at all.
+        let mut maybes: Vec<Vec<(Event<'_>, bool)>> = vec![Vec::new(); aside.len()];
+        for event in self.prepared.events.iter().filter(|event| event.maybe) {
+            for part in event.does.parts().iter().filter(|part| !part.only_reads()) {
+                if let Some(slot) = part.key().and_then(|key| aside.binary_search(&key).ok()) {
+                    maybes[slot].push((event.part(part.clone()), event.does.key().is_none()));
+                }
+            }
+        }
+        let mut open = Witness::Fits;
+        for ((key, places), maybes) in aside.iter().zip(put_aside).zip(&maybes) {
+            let mut order: Vec<Next<'_>> = Vec::with_capacity(places.len());
+            for place in places {
+                let parts = self.event(*place).at_key(*key).enumerate();
+                order.extend(parts.map(|(part, event)| Next { event, over: over[*place], is_joined: part > 0 }));
+            }
+            let last_write = |at: usize| order[..at].iter().rev().find(|next| !next.event.does.only_reads()).map(|next| next.event.id);
+            let all: Vec<&Event<'_>> = maybes.iter().map(|(event, _)| event).collect();
+            let alone: Vec<&Event<'_>> = maybes.iter().filter(|(_, is_part)| !is_part).map(|(event, _)| event).collect();
+            let mut placed = place(*key, &order, &alone, limits.steps_max);
+            // If parts of transactions explain the answers of this key, the search must find out whether the whole transactions do.
+            if alone.len() < all.len() && !matches!(placed, Placed::Fits) {
+                placed = place(*key, &order, &all, limits.steps_max);
+                if let Placed::Fits = placed {
+                    placed = Placed::GaveUp;
+                }
+            }
+            if let Placed::Stuck(stuck, value) = placed {
+                return self.misfit(*key, &order[stuck].event, last_write(stuck), value.as_deref());
+            }
+            if let Some((at, can)) = versions::misfit(&order, &all, ceiling) {
+                let violation = self.wrong_version(*key, &order[at].event, last_write(at), &can);
+                return Witness::Broken { violation, key: Some(*key), certain: true, by_time: true };
+            }
+            if let Placed::GaveUp = placed {
+                let violation = self.impossible(*key, &order[0].event, None, None);
+                open = Witness::Broken { violation, key: Some(*key), certain: false, by_time: false };
+            }
+        }
+        open
+    }
+
+    fn misfit(&self, key: Key, event: &Event<'_>, last_write: Option<usize>, value: Option<&[u8]>) -> Witness {
+        let violation = self.impossible(key, event, last_write, value);
+        Witness::Broken { violation, key: Some(key), certain: true, by_time: false }
+    }
+
+    /// The answer of this event is impossible; `event`: its part on this key.
+    fn impossible(&self, key: Key, event: &Event<'_>, last_write: Option<usize>, value: Option<&[u8]>) -> Box<Violation> {
+        let mut ops = vec![event.id];
+        ops.extend(last_write);
+        let found = match event.does {
+            Action::Read { found, .. } => Some(found),
+            Action::Cas { expect, swapped: Some(true), .. } => Some(expect),
+            _ => None,
+        };
+        let was = match (value, found) {
+            (Some(value), Some(Some(found))) => show_against(value, found),
+            (value, _) => show_value(value),
+        };
+        let mut why = vec![Explanation::Text(format!("In order of the positions, {was} was there"))];
+        let leaves = |does: &Action<'_>| match (does, found) {
+            (Action::Put { value, .. } | Action::Cas { value, .. }, Some(Some(found))) => *value == found,
+            (Action::Append { value, .. }, Some(Some(found))) => found.ends_with(value),
+            (Action::Delete { .. }, Some(None)) => true,
+            _ => false,
+        };
+        let source = self.prepared.events.iter().find(|other| other.id != event.id && other.does.on(key).any(leaves));
+        let anomaly = match (found, source) {
+            (Some(Some(found)), None) => {
+                why.push(Explanation::Of(event.id, "found a value that no call wrote".into()));
+                if let Some(like) = self.prepared.most_like(key, found) {
+                    ops.push(like);
+                    why.push(Explanation::Of(like, "wrote the most similar value".into()));
+                }
+                Anomaly::PhantomValue
+            }
+            (_, source) => {
+                ops.extend(source.map(|source| source.id));
+                why.push(Explanation::Of(event.id, "has a result as if another value had been there".into()));
+                match source {
+                    Some(source) if source.position > event.position => Anomaly::WrongPosition,
+                    _ => Anomaly::StaleRead,
+                }
+            }
+        };
+        let whole = self.prepared.events.iter().find(|whole| whole.id == event.id);
+        let anomaly = whole.and_then(|whole| whole.does.wrong_condition()).unwrap_or(anomaly);
+        self.violation(anomaly, Some(key), &ops, &why)
+    }
+
+    /// `can`: the possible versions of the key.
+    fn wrong_version(&self, key: Key, event: &Event<'_>, last_write: Option<usize>, can: &RangeInclusive<u64>) -> Box<Violation> {
+        let claimed = event.version.unwrap_or_default();
+        let ops: Vec<usize> = [event.id].into_iter().chain(last_write).collect();
+        let (least, most) = (*can.start(), *can.end());
+        let known = if least == most {
+            format!("says version {claimed}; after the writes before it the key was at version {most}")
+        } else {
+            format!("says version {claimed}; after the writes before it the key was at a version from {least} to {most}")
+        };
+        let anomaly = if claimed > most { Anomaly::Duplicate } else { Anomaly::LostWrite };
+        self.violation(anomaly, Some(key), &ops, &[Explanation::Of(event.id, known)])
+    }
+
+    fn violation(&self, anomaly: Anomaly, key: Option<Key>, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
+        Violation::new(self.prepared.history, anomaly, key.map(|key| self.prepared.keys[key]), ops, why)
+    }
+}

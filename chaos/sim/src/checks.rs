@@ -1,0 +1,192 @@
+//! The invariants of the whole cluster, checked at every step. The checks read the state of nodes from outside and use none of their decisions. The
+//! cost of a check depends on the changes since the last one, not on the length of the logs.
+
+pub(crate) mod end; // checks at the end of a run
+pub(crate) mod history; // the results of all calls, for the checker
+pub(crate) mod identity; // the identity of a write
+pub(crate) mod leases; // leases, and which keys go with them
+pub(crate) mod ledger; // all applied writes
+pub(crate) mod levels; // the level of the cluster
+mod logs; // log matching and leader completeness
+pub(crate) mod pages; // what scans must show
+mod promises; // messages between nodes, and replies to clients
+pub(crate) mod replies; // checks replies to clients against all disks
+pub(crate) mod watches; // judges the answers to watches
+
+use std::collections::BTreeMap;
+
+use logs::Logs;
+use node::ClientId;
+pub(crate) use promises::{Vote, is_kept, leads};
+use raft::{EntryId, Facts, HardState, Index, Membership, NodeId, Raft, Term};
+
+use crate::machine::disk::{Process, WatchedDisk};
+use crate::report::failure::must;
+use crate::report::reached::Reached;
+
+/// What has been seen so far, on all nodes, across restarts.
+#[derive(Default)]
+pub(crate) struct Checker {
+    leaders: BTreeMap<Term, NodeId>,
+    votes: BTreeMap<(NodeId, Term), NodeId>,
+    logs: Logs,
+    /// By index: the term of the entry, and the digest of the state after it, as first seen on any node.
+    states: Vec<Option<(Term, u64)>>,
+    /// The last look at each running node, by its id.
+    seen: Vec<Option<Seen>>,
+    /// The newest committed membership, and its index.
+    members: (Index, Membership),
+    /// The highest position in any reply to a client.
+    acknowledged: Index,
+    /// Pending reads, each with the highest acknowledged position at the time of the request.
+    reads: BTreeMap<(NodeId, ClientId, u64), Index>,
+    pub(crate) leader_changes: u64,
+    pub(crate) reached: Reached,
+    paths: Vec<&'static str>,
+}
+
+/// A running node when it was last looked at.
+struct Seen {
+    facts: Facts,
+    last: EntryId,
+    commit_index: Index,
+    applied_index: Index,
+}
+
+impl Checker {
+    /// Whether a node without input and without work is unchanged since the last look, except for its timers.
+    pub(crate) fn is_as_it_was(&self, node: &Process) -> bool {
+        let seen = self.seen.get(place(node.raft().id())).and_then(Option::as_ref);
+        seen.is_some_and(|seen| seen.facts == node.raft().facts())
+    }
+
+    /// Checks a node after a call of `drive`. Returns whether conflicting entries were removed from its log.
+    pub(crate) fn look(&mut self, node: &mut Process, disk: &WatchedDisk) -> bool {
+        node.take_coverage(&mut self.paths);
+        disk.take_coverage(&mut self.paths);
+        let (raft, id) = (node.raft(), node.raft().id());
+        let log = raft.log();
+        let place = place(id);
+        if self.seen.len() <= place {
+            self.seen.resize_with(place + 1, || None);
+        }
+        let before = self.seen[place].take();
+        match &before {
+            Some(before) => raft.check(&before.facts),
+            None => self.begins(id, raft.hard_state()),
+        }
+        self.reached.count(&mut self.paths);
+        self.members_of(raft);
+        self.logs.take_written(id, disk);
+        self.logs.committed(raft, before.as_ref().map_or(Index(0), |before| before.commit_index));
+        if raft.is_leader() && self.leads(id, raft.term()) {
+            self.logs.elected(raft);
+        }
+        let (at, digest) = node.state().digest();
+        let applied_before = before.as_ref().map_or(Index(0), |before| before.applied_index);
+        must!(applied_before <= at.index, "applied entries stay applied", "{id} has applied {at} after {applied_before}");
+        if applied_before < at.index && !node.state().is_partial() {
+            self.reaches(id, at, digest);
+        }
+        let is_cut = before.is_some_and(|before| log.base().index <= before.last.index && !log.holds(before.last));
+        let seen = Seen { facts: raft.facts(), last: log.last(), commit_index: raft.commit_index(), applied_index: at.index };
+        self.seen[place] = Some(seen);
+        is_cut
+    }
+
+    fn members_of(&mut self, raft: &Raft) {
+        let index = raft.membership_index();
+        if self.members.0 < index && index <= raft.commit_index() {
+            self.members = (index, raft.membership().clone());
+        }
+    }
+
+    /// The newest committed membership.
+    pub(crate) fn members(&self) -> &Membership {
+        &self.members.1
+    }
+
+    /// The first look at a node after its start. Its vote may be one that it saved before the restart and never sent.
+    fn begins(&mut self, id: NodeId, HardState { term, voted_for }: HardState) {
+        if voted_for.is_some_and(|candidate| candidate != id) && !self.votes.contains_key(&(id, term)) {
+            self.paths.push("a voter crashes after saving its vote and before sending it");
+        }
+    }
+
+    /// A node leads, or claims to; returns whether this term had no known leader yet.
+    fn leads(&mut self, id: NodeId, term: Term) -> bool {
+        let known = self.leaders.get(&term).copied();
+        let leader = known.unwrap_or(id);
+        must!(leader == id, "one leader per term (election safety, Raft 5.2)", "{leader} and {id} lead {term}");
+        if known.is_none() {
+            self.leaders.insert(term, id);
+            self.leader_changes += 1;
+        }
+        known.is_none()
+    }
+
+    fn reaches(&mut self, id: NodeId, at: EntryId, digest: u64) {
+        let position = place_of(at.index);
+        if self.states.len() <= position {
+            self.states.resize(position + 1, None);
+        }
+        let (term, known) = *self.states[position].get_or_insert((at.term, digest));
+        let is_same = (term, known) == (at.term, digest);
+        let rule = "one state per index (state machine safety, Raft 5.4.3)";
+        must!(is_same, rule, "{id} has {digest:x} at {at}, another node {known:x} of {term}");
+    }
+
+    /// A node has restarted: the state that it had applied in memory is gone, its promises still hold.
+    pub(crate) fn restarted(&mut self, id: NodeId) {
+        if let Some(seen) = self.seen.get_mut(place(id)) {
+            *seen = None;
+        }
+        self.reads.retain(|(node, ..), _| *node != id);
+    }
+
+    /// The disk of a node was wiped: its next votes are not bound by the lost ones, but a leader elected with them is still checked.
+    pub(crate) fn wiped(&mut self, id: NodeId) {
+        self.votes.retain(|(voter, _), _| *voter != id);
+    }
+
+    /// Checks a new cluster, which begins with the entries up to `last` of this one.
+    pub(crate) fn of_new_cluster(&mut self, last: EntryId) -> Checker {
+        Checker {
+            logs: self.logs.up_to(last),
+            states: vec![None; place_of(last.index) + 1],
+            acknowledged: last.index,
+            leader_changes: self.leader_changes,
+            reached: std::mem::take(&mut self.reached),
+            ..Checker::default()
+        }
+    }
+
+    /// The highest index that any node has applied.
+    pub(crate) fn applied_index(&self) -> Index {
+        Index(self.states.len().saturating_sub(1) as u64)
+    }
+}
+
+fn place_of(index: Index) -> usize {
+    usize::try_from(index.0).expect("a log in memory")
+}
+
+fn place(id: NodeId) -> usize {
+    usize::try_from(id.0).expect("a small cluster")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::failure::catch;
+
+    #[test]
+    fn two_leaders_of_one_term_are_detected() {
+        let mut checker = Checker::default();
+        checker.hear_leader(NodeId(1), Term(2), Index(0));
+        checker.hear_leader(NodeId(1), Term(2), Index(0));
+        checker.hear_leader(NodeId(2), Term(3), Index(0));
+        assert_eq!(checker.leader_changes, 2);
+        assert!(catch(|| checker.hear_leader(NodeId(2), Term(2), Index(0))).is_err());
+    }
+}

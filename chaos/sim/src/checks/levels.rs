@@ -1,0 +1,74 @@
+//! The level of the cluster, followed through the log: it never falls, and never passes the pinned one or what a member has announced.
+
+use std::collections::BTreeMap;
+
+use data::Identity;
+use raft::{DiskId, Index, NodeId};
+use wire::command::{Announce, ClusterLevel, Member};
+
+use crate::report::failure::must;
+
+/// After the last applied entry.
+#[derive(Clone)]
+pub(crate) struct Levels {
+    pub(crate) level: u16,
+    pub(crate) pinned: Option<u16>,
+    /// How often it has risen above that of this version, which every new cluster gets at once.
+    pub(crate) raised_count: u64,
+    /// By member: its disk, and the highest level that its program supports. `None`: not announced yet.
+    announced: BTreeMap<NodeId, Option<(DiskId, u16)>>,
+}
+
+impl Default for Levels {
+    fn default() -> Levels {
+        Levels { level: 1, pinned: None, raised_count: 0, announced: BTreeMap::new() }
+    }
+}
+
+impl Levels {
+    /// The level stays that of the lost cluster. `new` names the only member.
+    pub(crate) fn of_new_cluster(new: &Identity, level: &ClusterLevel, program: u16, raised_count: u64) -> Levels {
+        let announced = [(new.node, Some((new.disk_id, program)))].into();
+        Levels { level: level.level, pinned: level.pinned, raised_count, announced }
+    }
+
+    pub(crate) fn members(&mut self, members: &[Member]) {
+        let announced = std::mem::take(&mut self.announced);
+        self.announced = members.iter().map(|member| (member.id, announced.get(&member.id).copied().flatten())).collect();
+    }
+
+    pub(crate) fn announce(&mut self, announce: &Announce) {
+        let Some(known) = self.announced.get_mut(&announce.node) else { return };
+        if known.is_none_or(|(disk_id, _)| disk_id == announce.disk_id) {
+            *known = Some((announce.disk_id, announce.level));
+        }
+    }
+
+    /// The level after the entry at `index`.
+    pub(crate) fn is_now(&mut self, index: Index, now: &ClusterLevel) {
+        let (level, raised) = (self.level, now.level);
+        must!(level <= raised, "the level never falls", "{raised} at {index}, {level} before");
+        if level < raised {
+            self.raised_count += u64::from(raised > wire::LEVEL_MAX);
+            let pinned = self.pinned;
+            must!(
+                pinned.is_none_or(|pinned| raised <= pinned),
+                "a pinned level does not rise",
+                "{raised} at {index}, pinned at {pinned:?}"
+            );
+            let (is_supported, announced) = (self.is_supported(raised), &self.announced);
+            must!(is_supported, "the level rises only if all members support the next one", "{raised} at {index}: {announced:?}");
+        }
+        (self.level, self.pinned) = (raised, now.pinned);
+    }
+
+    fn is_supported(&self, level: u16) -> bool {
+        self.announced.values().all(|announced| announced.is_some_and(|(_, supported)| level <= supported))
+    }
+
+    /// Whether the leader must raise the level.
+    pub(crate) fn is_too_low(&self) -> bool {
+        let next = self.level + 1;
+        self.pinned.is_none_or(|pinned| next <= pinned) && self.is_supported(next)
+    }
+}

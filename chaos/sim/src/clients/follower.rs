@@ -1,0 +1,100 @@
+//! Clients that follow the keys of a range, as `Clerk::watch` does. Each keeps a view of these keys from what it is told. At every position that it
+//! reaches, the view must be the state.
+
+use std::collections::BTreeMap;
+
+use clerk::{Answer, Ask, CallNumber, Change, ChangeKind, ClerkError, Follow, Range, Update, WatchOptions};
+use raft::Index;
+use wire::Item;
+
+use crate::checks::ledger::Ledger;
+use crate::checks::pages::{expected, first_difference};
+use crate::report::failure::must;
+use crate::report::words::Scans;
+
+/// See the [module](self).
+pub(crate) struct Follower {
+    range: Range,
+    follow: Follow,
+    pub(crate) call: Option<CallNumber>,
+    /// The version and value of each key.
+    view: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
+    /// The last position that it has reached.
+    reached: Index,
+}
+
+impl Follower {
+    pub(crate) fn new(range: Range) -> Follower {
+        let range = Range { limit: None, ..range };
+        let follow = Follow::new(WatchOptions { range: range.clone(), since: None, with_state: true });
+        Follower { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
+    }
+
+    /// Another clerk goes on from the position that this one had reached.
+    pub(crate) fn continued(self) -> Follower {
+        let options = WatchOptions { range: self.range.clone(), since: self.follow.position(), with_state: true };
+        Follower { follow: Follow::new(options), call: None, ..self }
+    }
+
+    pub(crate) fn ask(&self) -> Ask {
+        self.follow.ask()
+    }
+
+    /// Whether it knows of every change that the log has made in its range.
+    pub(crate) fn is_current(&self, ledger: &Ledger) -> bool {
+        let is_within = |key: &[u8]| self.range.to.as_ref().is_none_or(|to| key < &to[..]);
+        let mut changes = ledger.changes_from(&self.range.from).filter(|(_, key, ..)| is_within(key));
+        self.follow.position().is_some_and(|position| changes.all(|(at, ..)| at <= position))
+    }
+
+    /// Takes an answer. Returns whether it has brought news.
+    pub(crate) fn take(&mut self, answer: Result<Answer, ClerkError>, ledger: &Ledger) -> bool {
+        match self.follow.take(answer) {
+            Ok(Some(Update::State { position, items, first, last })) => {
+                if first {
+                    self.view.clear();
+                }
+                self.view.extend(items.into_iter().map(|Item { key, version, value, .. }| (key, (version, value))));
+                if last {
+                    self.check(position, ledger);
+                }
+            }
+            Ok(Some(Update::Changes { position, changes })) => {
+                for of_entry in changes.chunk_by(|one, next| one.position == next.position) {
+                    of_entry.iter().for_each(|change| self.change(change));
+                    self.check(of_entry[0].position, ledger);
+                }
+                self.check(position, ledger);
+            }
+            Ok(None) | Err(ClerkError::NotDone { .. }) => return false,
+            Err(error) => panic!("a follower can always go on: {error}"),
+        }
+        true
+    }
+
+    fn change(&mut self, Change { kind, key, version, value, .. }: &Change) {
+        match kind {
+            ChangeKind::Delete | ChangeKind::Expire => drop(self.view.remove(key)),
+            ChangeKind::Put => drop(self.view.insert(key.clone(), (*version, value.clone()))),
+            ChangeKind::Append => {
+                let (known_version, known) = self.view.entry(key.clone()).or_default();
+                *known_version = *version;
+                known.extend_from_slice(value);
+            }
+        }
+    }
+
+    fn check(&mut self, position: Index, ledger: &Ledger) {
+        let range = Scans(&self.range);
+        must!(self.reached <= position, "a follower never goes back", "{range}: at {position} after {}", self.reached);
+        self.reached = position;
+        let view = self.view.iter().map(|(key, (version, value))| (&key[..], &value[..], *version));
+        let differs = first_difference(view, expected(&self.range, position, ledger));
+        must!(
+            differs.is_none(),
+            "a follower's view is the state at its position",
+            "{range}, at {position}: {}",
+            differs.unwrap_or_default()
+        );
+    }
+}

@@ -1,0 +1,458 @@
+//! The calls of the clients: a seed's mix of operations, keys and values, and of client and connection faults.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use clerk::core::Timeouts;
+use clerk::{Ask, Expect, Range};
+use fastrand::Rng;
+use node::Bounds;
+use raft::Index;
+use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
+use wire::{Condition, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedTransaction};
+
+use crate::clients::bank::{
+    Account, {self},
+};
+use crate::clients::contents::{COUNTER, long_len, word};
+use crate::network::addresses::Address;
+
+/// The settings of a run's clients. Times in microseconds.
+#[derive(Clone, Debug)]
+pub struct Workload {
+    /// The number of clerks at any time.
+    pub clerk_count: usize,
+    /// The number of them that follow the keys of a range.
+    pub follower_count: usize,
+    /// The number of them that read some keys from memory.
+    pub cache_count: usize,
+    /// Their clocks are at least this fast compared with the fastest one of a node. Below 950 a cache may be out of date.
+    pub slowest_cache_permille: u64,
+    /// Calls per second of all clerks together, on average, regardless of faults.
+    pub calls_per_s: u64,
+    pub weights: Weights,
+    /// The number of keys that all clerks use.
+    pub hot_keys: u64,
+    /// The share of calls to keys that are used for a few calls only.
+    pub short_lived: f64,
+    /// Filler that makes some values longer, bytes.
+    pub padding_len: usize,
+    /// The maximum length of the few values that are much longer, bytes; `None`: no such values.
+    pub long_value_len_max: Option<usize>,
+    /// Filler that makes every second key longer, bytes. These keys differ in their last bytes only.
+    pub key_padding_len: usize,
+    /// The share of calls that are made in bursts, by one clerk.
+    pub bursts: f64,
+    /// The limits of the nodes: tiny ones, or the real ones.
+    pub bounds: Bounds,
+    /// The timeouts of the clerks. Most wait longer between two rounds than by default: that hides no bug, and saves much time.
+    pub timeouts: Timeouts,
+    /// The longest usual delay of data on a connection.
+    pub delay_us_max: u64,
+    /// The probability of a much longer delay.
+    pub stall: f64,
+    /// The probability that a connection is refused although the node is up.
+    pub refusal: f64,
+    /// The mean time between two client faults: a clerk is cut off, interrupted or lost, or its connections are reset. `None`: no such faults.
+    pub fault_every_us: Option<u64>,
+    /// Every write must be done within this time. `None`: faults may prevent that.
+    pub write_us_max: Option<u64>,
+}
+
+/// The relative frequency of each call.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Weights {
+    pub get: u32,
+    pub put: u32,
+    pub append: u32,
+    pub delete: u32,
+    pub cas: u32,
+    pub incr: u32,
+    pub transaction: u32,
+    pub get_many: u32,
+    pub scan: u32,
+    pub get_stale: u32,
+    pub scan_stale: u32,
+    pub status: u32,
+    pub watch: u32,
+    /// Transfers between accounts, and reads of all accounts.
+    pub bank: u32,
+    /// Leases, and keys that belong to them.
+    pub lease: u32,
+}
+
+/// Digits after the filler of short-lived keys. With them these keys are as long as keys may be.
+const DIGITS: usize = 4;
+
+impl Workload {
+    /// Draws the settings of a seed.
+    pub fn draw(rng: &mut Rng) -> Workload {
+        const WEIGHTS: [u32; 5] = [0, 1, 2, 4, 8];
+        let mut weight = || WEIGHTS[rng.usize(0..WEIGHTS.len())];
+        let weights = Weights {
+            get: 1 + weight(),
+            put: 1 + weight(),
+            append: 1 + weight(),
+            delete: weight() / 2,
+            cas: weight(),
+            incr: weight() / 4,
+            transaction: weight() / 2,
+            get_many: weight() / 4,
+            scan: weight() / 4,
+            get_stale: weight() / 2,
+            scan_stale: weight() / 4,
+            status: weight() / 8,
+            watch: weight() / 2,
+            bank: 0,
+            lease: weight() / 2,
+        };
+        let defaults = Bounds::default();
+        let mut sometimes = |most: f64| if rng.bool() { rng.f64() * most } else { 0.0 };
+        let (short_lived, bursts, stall, refusal) = (sometimes(0.6), sometimes(0.5), sometimes(0.02), sometimes(0.1));
+        let bounds = Bounds {
+            sessions_max: if rng.u32(0..4) > 0 { rng.usize(2..=16) } else { defaults.sessions_max },
+            session_idle_ms_max: if rng.bool() { rng.u64(200..3_000) } else { defaults.session_idle_ms_max },
+            page_bytes_max: if rng.u32(0..4) > 0 { rng.usize(30..600) } else { defaults.page_bytes_max },
+            view_bytes_max: if rng.u32(0..4) > 0 { rng.usize(100..2_000) } else { defaults.view_bytes_max },
+            history_bytes_max: if rng.u32(0..4) > 0 { rng.usize(500..20_000) } else { defaults.history_bytes_max },
+            chunk_bytes_max: if rng.u32(0..4) > 0 { rng.usize(200..4_000) } else { defaults.chunk_bytes_max },
+            deleted_keys_max: if rng.u32(0..4) > 0 { rng.usize(1..=2) } else { defaults.deleted_keys_max },
+            ..defaults
+        };
+        let timeouts = match rng.u32(0..32) {
+            0 => Timeouts::default(),
+            _ => Timeouts { pause_min_us: 200_000, pause_max_us: rng.u64(400_000..1_500_000), ..Timeouts::default() },
+        };
+        // A megabyte costs as much time as hundreds of short calls: few seeds have the longest keys and values.
+        let sizes = rng.u32(0..256);
+        let (long_value_len_max, key_padding_len) = match sizes {
+            0..8 => (Some(64 << 10), rng.usize(1_000..8_000)),
+            8..64 => (None, rng.usize(1..1_000)),
+            _ => (None, 0),
+        };
+        let workload = Workload {
+            clerk_count: rng.usize(1..=8),
+            follower_count: rng.usize(0..=2),
+            cache_count: 0,
+            slowest_cache_permille: 950,
+            calls_per_s: rng.u64(19..=25),
+            weights,
+            hot_keys: rng.u64(1..=6),
+            short_lived,
+            // Long values fill segments quickly, and on a full disk there is no space for the next one.
+            padding_len: match rng.u32(0..8) {
+                0 => rng.usize(600..4_000),
+                1..4 => rng.usize(0..600),
+                _ => 0,
+            },
+            long_value_len_max,
+            key_padding_len,
+            bursts,
+            bounds,
+            timeouts,
+            delay_us_max: rng.u64(200..20_000),
+            stall,
+            refusal,
+            fault_every_us: (rng.u32(0..4) > 0).then(|| rng.u64(200_000..2_000_000)),
+            write_us_max: None,
+        };
+        match sizes {
+            0 => workload.of_every_size(),
+            1..8 => workload.in_whole_chunks(),
+            _ => workload,
+        }
+    }
+
+    /// Keys and values of every length up to the limits.
+    pub(crate) fn of_every_size(self) -> Workload {
+        Workload { long_value_len_max: Some(VALUE_LEN_MAX), key_padding_len: KEY_LEN_MAX - DIGITS, ..self.in_whole_chunks() }
+    }
+
+    /// Avoids tiny snapshot chunks: megabytes in chunks of a few hundred bytes would take longer than the run.
+    fn in_whole_chunks(self) -> Workload {
+        Workload { bounds: Bounds { chunk_bytes_max: Bounds::default().chunk_bytes_max, ..self.bounds }, ..self }
+    }
+
+    /// Steady overwrites of a state that is many times larger than each limit of a node.
+    pub(crate) fn large(self, rng: &mut Rng) -> Workload {
+        Workload {
+            follower_count: 0,
+            calls_per_s: rng.u64(150..400),
+            weights: Weights { get: 2, put: 60, delete: 1, ..Weights::default() },
+            hot_keys: 200,
+            write_us_max: Some(1_000_000),
+            short_lived: 0.0,
+            padding_len: 600,
+            bounds: Bounds { view_bytes_max: 2_000, history_bytes_max: 2_000, ..Bounds::default() },
+            timeouts: Timeouts::default(),
+            ..self.calm()
+        }
+    }
+
+    /// The same without client faults and unusual settings.
+    pub fn calm(self) -> Workload {
+        let (clerk_count, bounds) = (self.clerk_count.min(4), Bounds::default());
+        let small = Workload { padding_len: 0, long_value_len_max: None, key_padding_len: 0, ..self };
+        Workload { clerk_count, bounds, bursts: 0.0, stall: 0.0, refusal: 0.0, fault_every_us: None, ..small }
+    }
+}
+
+/// Draws the calls one by one. It remembers the values in replies, for calls that expect a certain value.
+#[derive(Default)]
+pub(crate) struct Asks {
+    count: u64,
+    short_lived_count: u64,
+    seen: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
+    /// The last position that any node has applied.
+    pub(crate) position: Index,
+    /// The last leases that were granted.
+    leases: VecDeque<LeaseId>,
+    /// The tokens of the last claims of the lock.
+    claims: VecDeque<Index>,
+}
+
+/// Values are not appended to beyond this length; longer ones are replaced.
+const VALUE_LEN_ENOUGH: usize = 8 << 10;
+
+/// The times of leases.
+const TTLS_MS: [u64; 3] = [300, 1_000, 3_000];
+
+/// The prefix of keys that only writes with a lease create. The checker, which does not know leases, does not see them; the ledger judges them.
+pub(crate) const LEASED: &[u8] = b"leased";
+
+/// The number of these keys: few, so that they change their leases often.
+const LEASED_KEYS: u8 = 4;
+
+/// The name of the only lock.
+const LOCK: &[u8] = b"lock";
+
+/// So many of its claims are used at a time.
+const CLAIMS_USED: usize = 4;
+
+/// So many leases are used at a time.
+const LEASES_USED: usize = 3;
+
+impl Asks {
+    /// A recovered cluster may give the versions of lost writes to other values, so its clients must read again.
+    pub(crate) fn forget_seen(&mut self) {
+        self.seen.clear();
+    }
+
+    /// A clerk has read this value of the key; `None`: there was no such key.
+    pub(crate) fn saw(&mut self, key: &[u8], value: Option<(&[u8], u64)>) {
+        match value {
+            Some((value, version)) => self.seen.insert(key.to_vec(), (value.to_vec(), version)),
+            None => self.seen.remove(key),
+        };
+    }
+
+    /// A clerk has got this lease.
+    pub(crate) fn granted(&mut self, lease: LeaseId) {
+        self.leases.push_back(lease);
+        self.leases.drain(..self.leases.len().saturating_sub(LEASES_USED));
+    }
+
+    /// A clerk has claimed the lock.
+    pub(crate) fn claimed(&mut self, token: Index) {
+        self.claims.push_back(token);
+        self.claims.drain(..self.claims.len().saturating_sub(CLAIMS_USED));
+    }
+
+    fn lock(&self, lease: Option<LeaseId>, ttl_ms: u64, rng: &mut Rng) -> Ask {
+        let Some(token) = self.claims.get(rng.usize(0..2 * CLAIMS_USED)).copied() else {
+            let lease = lease.filter(|_| rng.bool()).map_or(NewLease::Ttl { ttl_ms }, NewLease::from);
+            return Op::Lock(LockOp::Claim { name: LOCK, shared: rng.bool(), lease }).into();
+        };
+        match rng.u32(0..3) {
+            0 => Op::Lock(LockOp::Release { name: LOCK, token }).into(),
+            1 => Ask::WaitLock { name: LOCK.to_vec(), token, wait_ms: rng.u32(0..3_000), unused: false },
+            _ => {
+                let mut transaction = OwnedTransaction::default();
+                transaction.check(LOCK, Condition::Locked(token));
+                self.write_leased(&mut transaction, rng);
+                Op::Transaction(transaction.borrow()).into()
+            }
+        }
+    }
+
+    fn lease(&self, rng: &mut Rng) -> Ask {
+        let key = leased_key(rng.u8(0..LEASED_KEYS));
+        let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
+        let (lease, own) = (self.leases.get(rng.usize(0..LEASES_USED)).copied(), NewLease::Ttl { ttl_ms });
+        match (lease, rng.u32(0..26)) {
+            (_, 0) | (None, 1..6) => Op::Lease(LeaseOp::Grant { ttl_ms }).into(),
+            (Some(lease), 1..6) => Op::Lease(LeaseOp::Keep { lease }).into(),
+            (Some(lease), 6) => Op::Lease(LeaseOp::Revoke { lease }).into(),
+            (Some(lease), 7..10) => Op::PutLeased { key: &key, expect: None, lease: lease.into(), value: b"owned" }.into(),
+            (_, 10) => Op::PutLeased { key: &key, expect: Some(Expect::Absent), lease: own, value: b"first" }.into(),
+            (_, 11..14) => Ask::Get { key },
+            (_, 14) => Op::DeletePrefix { prefix: LEASED }.into(),
+            (_, 18..) => self.lock(lease, ttl_ms, rng),
+            (_, 15 | 16) => {
+                let mut transaction = OwnedTransaction::default();
+                self.write_leased(&mut transaction, rng);
+                Op::Transaction(transaction.borrow()).into()
+            }
+            _ => Op::PutLeased { key: &key, expect: None, lease: own, value: b"own" }.into(),
+        }
+    }
+
+    /// Writes a key with a lease, and writes or deletes another one.
+    fn write_leased(&self, transaction: &mut OwnedTransaction, rng: &mut Rng) {
+        let (first, ttl_ms) = (rng.u8(0..LEASED_KEYS), TTLS_MS[rng.usize(0..TTLS_MS.len())]);
+        let (second, deleted) = ((first + rng.u8(1..LEASED_KEYS)) % LEASED_KEYS, rng.usize(0..3));
+        for (place, number) in [first, second].into_iter().enumerate() {
+            let key = &leased_key(number);
+            let lease = self.leases.get(rng.usize(0..2 * LEASES_USED)).map_or(NewLease::Ttl { ttl_ms }, |lease| (*lease).into());
+            transaction.write(if place == deleted { KeyWrite::Delete { key } } else { KeyWrite::PutLeased { key, lease, value: b"both" } });
+        }
+    }
+
+    /// The next call.
+    pub(crate) fn next(&mut self, workload: &Workload, rng: &mut Rng) -> Ask {
+        self.count += 1;
+        let key = self.key(workload, rng);
+        let Weights { get, put, append, delete, cas, incr, transaction, get_many, scan, get_stale, scan_stale, status, watch, bank, lease } =
+            workload.weights;
+        let writes = put + append + delete + cas + incr + transaction;
+        let mut drawn = rng.u32(0..writes + get + get_many + scan + get_stale + scan_stale + status + watch + bank + lease);
+        let mut is = |weight: u32| {
+            let is_this = drawn < weight;
+            drawn = drawn.wrapping_sub(weight);
+            is_this
+        };
+        if is(get) {
+            Ask::Get { key }
+        } else if is(put) {
+            Op::Put { key: &key, value: &self.value(workload, rng) }.into()
+        } else if is(append) {
+            let enough = workload.long_value_len_max.map_or(VALUE_LEN_ENOUGH, |longest| longest + VALUE_LEN_ENOUGH);
+            let is_long = self.seen.get(&key).is_some_and(|(value, _)| value.len() > enough);
+            let (key, value) = (&key, &self.value(workload, rng));
+            Ask::from(if is_long { Op::Put { key, value } } else { Op::Append { key, value } })
+        } else if is(delete) {
+            Op::Delete { key: &key }.into()
+        } else if is(cas) {
+            let expect = match (self.seen.get(&key), rng.u32(0..8)) {
+                (None, _) | (_, 0) => Expect::Absent,
+                (Some((value, _)), 1..4) => Expect::Value(value),
+                (Some((_, version)), _) => Expect::Version(*version),
+            };
+            Op::Cas { key: &key, expect, value: &self.value(workload, rng) }.into()
+        } else if is(incr) {
+            let key: Vec<u8> = COUNTER.into();
+            if rng.bool() { Op::Incr { key: &key, amount: 1 }.into() } else { Ask::Get { key } }
+        } else if is(transaction) {
+            let transaction = self.transaction(&key, workload, rng);
+            let op = Op::Transaction(transaction.borrow());
+            Ask::from(if op.validate().is_ok() { op } else { Op::Delete { key: &key } }) // with the longest keys and values it is too large
+        } else if is(get_many) {
+            let keys = [key, COUNTER.into()].into_iter().chain((0..rng.u32(0..3)).map(|_| self.key(workload, rng))).collect();
+            Ask::GetMany { keys, stale: rng.u32(0..4) == 0 }
+        } else if is(scan) {
+            Ask::Scan(range(workload, rng))
+        } else if is(get_stale) {
+            Ask::GetStale { key }
+        } else if is(scan_stale) {
+            Ask::Scan(Range { stale: true, ..range(workload, rng) })
+        } else if is(watch) {
+            let since = Index(self.position.0.saturating_sub(rng.u64(0..100)));
+            Ask::Watch { range: Range { limit: None, ..range(workload, rng) }, since, wait_ms: rng.u32(0..3_000) }
+        } else if is(lease) {
+            self.lease(rng)
+        } else if is(status) {
+            Ask::Status { address: Address::first(rng.usize(0..3)).for_clients() }
+        } else if rng.bool() {
+            Ask::GetMany { keys: bank::accounts().collect(), stale: rng.u32(0..4) == 0 }
+        } else {
+            let seen = |key: &[u8]| self.seen.get(key).map(|(value, version)| Account { value: value.clone(), version: Some(*version) });
+            let changes = bank::transfer(seen, &format!("w{}", self.count), rng);
+            Op::Transaction(bank::transaction(&changes, rng).borrow()).into()
+        }
+    }
+
+    /// Checks one key or none, and writes it together with the counter and perhaps another key.
+    fn transaction(&mut self, key: &[u8], workload: &Workload, rng: &mut Rng) -> OwnedTransaction {
+        let mut transaction = OwnedTransaction::default();
+        let condition = match (self.seen.get(key), rng.u32(0..8)) {
+            (None, _) => Some(Condition::Absent),
+            (_, 0..3) => None,
+            (_, 3) => Some(Condition::Present),
+            (Some((value, _)), 4) => Some(Condition::Value(value)),
+            (Some((_, version)), _) => Some(Condition::Version(*version)),
+        };
+        condition.into_iter().for_each(|condition| transaction.check(key, condition));
+        transaction.write(KeyWrite::Incr { key: COUNTER.as_ref(), amount: 1 });
+        let value = self.value(workload, rng);
+        transaction.write(KeyWrite::Put { key, value: &value });
+        let other = self.key(workload, rng);
+        if other != key {
+            self.count += 1; // no two values are equal
+            let value = self.value(workload, rng);
+            transaction.write(KeyWrite::Append { key: &other, value: &value });
+        }
+        if workload.weights.lease > 0 && rng.bool() {
+            self.write_leased(&mut transaction, rng);
+        }
+        transaction
+    }
+
+    /// The next call that writes.
+    pub(crate) fn next_write(&mut self, workload: &Workload, rng: &mut Rng) -> Ask {
+        loop {
+            let ask = self.next(workload, rng);
+            if ask.is_write() {
+                return ask;
+            }
+        }
+    }
+
+    fn key(&mut self, workload: &Workload, rng: &mut Rng) -> Vec<u8> {
+        if workload.cache_count > 0 && rng.u32(0..40) == 0 {
+            return owned_key(rng); // its owner has to write what it has buffered
+        }
+        let (kind, number, digits) = if rng.f64() >= workload.short_lived {
+            ("h", rng.u64(0..workload.hot_keys), 1)
+        } else {
+            self.short_lived_count += 1;
+            ("s", (self.short_lived_count / 4).saturating_sub(rng.u64(0..2)), DIGITS)
+        };
+        let number = format!("{number:0digits$}");
+        let is_padded = workload.key_padding_len > 0 && number.ends_with(['1', '3', '5', '7', '9']);
+        let kind = if is_padded { word(kind, workload.key_padding_len) } else { kind.into() };
+        [kind, number.into_bytes()].concat()
+    }
+
+    /// A new value; no two are equal.
+    fn value(&self, workload: &Workload, rng: &mut Rng) -> Vec<u8> {
+        let len = match (rng.u32(0..100), workload.long_value_len_max) {
+            (0..10, Some(longest)) => long_len(longest, rng),
+            (0, None) => 4 << 10,
+            _ => rng.usize(0..=workload.padding_len),
+        };
+        word(&self.count.to_string(), len)
+    }
+}
+
+/// The prefix of keys that mostly one clerk writes, in its memory.
+pub(crate) const OWNED: &[u8] = b"own";
+
+pub(crate) fn owned_key(rng: &mut Rng) -> Vec<u8> {
+    [OWNED, &[rng.u8(b'0'..b'3')]].concat()
+}
+
+fn leased_key(number: u8) -> Vec<u8> {
+    [LEASED, &[b'0' + number]].concat()
+}
+
+/// Some of the keys that the clerks use.
+pub(crate) fn range(workload: &Workload, rng: &mut Rng) -> Range {
+    let whole = match rng.u32(0..4) {
+        _ if rng.u32(0..10) < workload.weights.lease.min(8) => Range::prefix(LEASED),
+        0 => Range::default(),
+        1 => Range::prefix("h"),
+        2 => Range::prefix("s0"),
+        _ => Range { from: b"h1".to_vec(), to: Some(b"s0008".to_vec()), ..Range::default() },
+    };
+    let limit = if rng.u32(0..4) == 0 { Some(rng.u64(0..12)) } else { None };
+    Range { limit, keys_only: rng.u32(0..8) == 0, ..whole }
+}

@@ -1,0 +1,134 @@
+//! Damages synced data, and finds out when a node has repaired it. It stays within the fault model (docs/operate/disks.md), so it spares:
+//!
+//! - a majority of the disks;
+//! - one of the two copies of `identity` and of `promised`;
+//! - the last batches beyond what `promised` records, because their loss looks like a torn write;
+//! - a directory that is not protected yet, unless the plan has only older programs.
+
+use data::fake::Rot;
+use data::limits::BLOCK_LEN;
+use data::{FakeDisk, Options, Promised, Record, Store};
+use fastrand::Rng;
+use node::PROTECTED_LEVEL;
+
+use crate::faults::effects::Effect;
+use crate::faults::kind::FaultKind;
+use crate::machine::Host;
+use crate::report::trace::tell;
+use crate::world::World;
+use crate::world::event::Death;
+
+/// Time between two looks at the files of a damaged disk.
+const CHECK_EVERY_US: u64 = 300_000;
+
+#[derive(Default)]
+pub(crate) struct Damage {
+    /// One of the files that have a copy was damaged.
+    has_bad_copy: bool,
+    check_at_us: u64,
+}
+
+impl World {
+    pub(crate) fn damage(&mut self, node: usize, rot: Rot, pick: u64, down_us: Option<u64>) {
+        let is_whole = self.checker.members().voters.len() == self.hosts.len();
+        if !is_whole || !self.may_lose_disk(node) || !self.is_exposed(node) || self.hosts[node].is_former {
+            return;
+        }
+        if down_us.is_some() {
+            self.kill(node, Death::Process, down_us);
+        }
+        let (host, mut rng) = (&mut self.hosts[node], Rng::with_seed(pick));
+        let Some((path, offset)) = (0..8).find_map(|_| place(host, rot, &mut rng)) else { return };
+        host.disk.rot(&path, offset, rot, rng.u64(..));
+        host.damage.get_or_insert_default().has_bad_copy |= !path.contains('/');
+        self.report.effects[Effect::Damaged] += 1;
+        tell!(self, "n{}: {rot:?} at offset {offset} of {path}", node + 1);
+    }
+
+    /// Whether a power cut garbles a sector that this node is writing.
+    pub(crate) fn may_garble(&self, node: usize) -> bool {
+        let has_bad_copy = self.hosts[node].damage.as_ref().is_some_and(|damage| damage.has_bad_copy);
+        self.plan.kinds.contains(&FaultKind::Damage) && self.is_exposed(node) && !has_bad_copy
+    }
+
+    fn is_exposed(&self, node: usize) -> bool {
+        self.plan.level_max < PROTECTED_LEVEL || self.hosts[node].disk.survives("identity.copy", 0, 0)
+    }
+
+    /// Forgets the damage of a disk once the node is done, and its files have everything again.
+    pub(crate) fn check_repaired(&mut self, node: usize) {
+        let host = &mut self.hosts[node];
+        let (Some(damage), Some(running)) = (&mut host.damage, &host.process) else { return };
+        let store = running.store();
+        // An unfinished snapshot may have the damage.
+        if self.now_us < damage.check_at_us || store.damage().is_some() || store.snapshot_in_progress() || store.incoming_len().is_some() {
+            return;
+        }
+        damage.check_at_us = self.now_us + CHECK_EVERY_US;
+        let disk = stopped(&host.disk);
+        disk.set_space(None);
+        let opens_whole = Store::open(disk, &host.identity, Options::default()).is_ok_and(|(store, _)| store.damage().is_none());
+        if opens_whole && !running.status().setup.unwrap_or_default().refilling {
+            host.damage = None;
+            tell!(self, "the files of n{} are whole", node + 1);
+        }
+    }
+}
+
+/// Draws a file and an offset; mostly where data is, and often near the end of the log. `None`: this one must be spared.
+fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
+    let disk = &mut stopped(&host.disk);
+    let promised = Promised::read(disk, &host.identity).ok()?;
+    let last = promised.as_ref().map(|promised| promised.segment.name.to_string());
+    let prefix = [last.as_deref().unwrap_or("log/"), "log/", "snapshot/", ""][rng.usize(..4)];
+    let path = rng.choice(disk.files().into_iter().filter(|path| path.starts_with(prefix)).collect::<Vec<_>>())?;
+    let content = disk.content(&path).filter(|content| !content.is_empty())?;
+    let len = if rng.u32(..8) == 0 { content.len() } else { data::written_len(&content).clamp(1, content.len()) };
+    let from = if rng.bool() { len.saturating_sub(3 * BLOCK_LEN) } else { 0 };
+    let offset = rng.usize(from..len);
+    let block = offset - offset % BLOCK_LEN;
+    let offset = if rng.bool() { offset.min(block + rng.usize(..200)) } else { offset };
+    let is_allowed = match promised {
+        Some(_) if !path.contains('/') => ["identity", "promised"].iter().all(|file| {
+            let copy = format!("{file}.copy");
+            disk.content(file) == disk.content(&copy) && [file, &*copy].iter().all(|path| disk.survives(path, 0, 8))
+        }),
+        Some(promised) if Some(&path) == last.as_ref() && !matches!(rot, Rot::Truncated | Rot::Deleted) => {
+            (block as u64) < unproven_from(disk, &promised)
+        }
+        _ => true,
+    };
+    is_allowed.then_some((path, offset))
+}
+
+/// The offset in the last segment from which nothing may prove that batches were synced. The very last batch may yet be torn, so it is no proof.
+fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
+    let (mut is_last, mut is_readable, mut later) = (false, false, Vec::new());
+    inspect(disk, |record| match record {
+        Record::Segment { name, header, .. } => {
+            is_last = name == promised.segment.name;
+            is_readable |= is_last && header.is_some();
+        }
+        Record::Batch { offset, header, intact: true } if is_last && promised.offset <= offset => later.push((offset, header)),
+        _ => {}
+    });
+    let is_seal = |(_, header): &(u64, data::BatchHeader)| {
+        header.entry_count == 0 && header.first_index == promised.last.index.next() && header.hard_state == promised.hard_state
+    };
+    match later.len() {
+        _ if !is_readable => promised.offset,
+        _ if later.iter().all(is_seal) => u64::MAX,
+        count => later[count.saturating_sub(2)].0,
+    }
+}
+
+/// A copy without the faults that are planned for the disk.
+fn stopped(disk: &FakeDisk) -> FakeDisk {
+    let copy = disk.fork();
+    copy.kill();
+    copy
+}
+
+fn inspect(disk: &mut FakeDisk, mut see: impl FnMut(Record<'_>)) {
+    data::inspect(disk, &mut see).expect("a fake directory can be listed");
+}

@@ -1,0 +1,182 @@
+//! A machine: its clock, its disk, and its process, if one runs.
+
+pub(crate) mod clock; // a node's clock
+pub(crate) mod disk; // a disk, and which log entries would survive a power cut
+pub(crate) mod environment; // the steps of a turn of a node
+pub(crate) mod outgoing; // the messages of one turn, and when they leave
+pub(crate) mod process; // starts, drives and kills processes
+pub(crate) mod programs;
+pub(crate) mod view; // the state of a node at one moment // versions of the program
+
+use std::collections::VecDeque;
+
+use clock::Clock;
+use data::{FakeDisk, Identity, InitialMember};
+use disk::{Process, WatchedDisk};
+use fastrand::Rng;
+use outgoing::Sent;
+use raft::{DiskId, EntryId, NodeId};
+
+use crate::faults::damage::Damage;
+use crate::network::addresses::Address;
+use crate::plan::stream::stream;
+use crate::plan::{DiskPlan, Plan};
+use crate::world::event::{Death, Event};
+
+pub(crate) struct Host {
+    pub(crate) identity: Identity,
+    pub(crate) disk: WatchedDisk,
+    /// Earlier disks, which were wiped or lost, each with the id of its member. Entries that were acknowledged while such a disk held them were
+    /// acknowledged correctly.
+    pub(crate) former_disks: Vec<(NodeId, WatchedDisk)>,
+    pub(crate) disk_plan: DiskPlan,
+    /// Random numbers of the disk.
+    pub(crate) disk_rng: Rng,
+    /// Random numbers of the processes: the seeds of their timeouts, and which inputs are handled in one turn.
+    pub(crate) rng: Rng,
+    /// Counts the processes on this machine, from 1.
+    pub(crate) incarnation: u64,
+    pub(crate) process: Option<Process>,
+    /// The highest level that the installed program supports.
+    pub(crate) program: u16,
+    pub(crate) address: Address,
+    /// The option `--peer`: the address of another node.
+    pub(crate) seed: Option<Address>,
+    /// The machine has no power: it does not even refuse connections.
+    pub(crate) has_no_power: bool,
+    pub(crate) clock: Clock,
+    /// The process is paused, or waits for a sync, until then.
+    pub(crate) paused_until_us: u64,
+    /// Events that arrived during the pause.
+    pub(crate) inbox: Vec<Event>,
+    /// A tick was due during the pause.
+    pub(crate) tick_postponed: bool,
+    /// The time of the next `Event::TurnDue`.
+    pub(crate) turn_at_us: Option<u64>,
+    /// Ticks are late: until when, and by how much at most.
+    pub(crate) late: (u64, u64),
+    /// New connections from peers are refused until then.
+    pub(crate) refuses_until_us: u64,
+    /// How the process ends when its disk stops, and the downtime after that.
+    pub(crate) planned_death: Option<(Death, u64)>,
+    /// The downtime after a disk error.
+    pub(crate) error_down_us: u64,
+    /// Disk operations until each of the next power cuts, and the downtime after each.
+    pub(crate) crash_loop: (VecDeque<u64>, u64),
+    /// Another program has filled the disk, so recovery may fail for that reason.
+    pub(crate) is_full: bool,
+    /// The number of slow syncs that are left, and the duration of each.
+    pub(crate) slow_syncs: (u32, u64),
+    /// The number of the latest sync that ends by an event.
+    pub(crate) sync_number: u64,
+    /// A sync is in progress; an event will finish it.
+    pub(crate) syncing: bool,
+    /// The process waits for a sync and handles no input: these messages are sent when the sync has returned.
+    pub(crate) after_sync: Option<Sent>,
+    /// The log was truncated during the sync.
+    pub(crate) overtaken: bool,
+    /// The disk was wiped: the cluster may have to work without this node.
+    pub(crate) wiped: bool,
+    /// Its disk is damaged, or the node is still repairing that.
+    pub(crate) damage: Option<Damage>,
+    /// The machine was lost with its disk, and no new one has joined yet.
+    pub(crate) is_lost: bool,
+    /// It belongs to the cluster that was lost.
+    pub(crate) is_former: bool,
+    /// The first incarnation that used the present disk.
+    pub(crate) first_incarnation_on_disk: u64,
+    /// A node of the formed cluster has refused it.
+    pub(crate) refused: bool,
+    /// Inputs since the last call of `drive`.
+    pub(crate) inputs: u64,
+    /// Its save waits for disk space, and this has been counted.
+    pub(crate) waits_for_room: bool,
+    /// The disk as it was at the last start; see `Plan::sabotage`.
+    pub(crate) backup: Option<FakeDisk>,
+    /// The newest snapshot that has been counted.
+    pub(crate) newest_snapshot: Option<EntryId>,
+}
+
+impl Host {
+    /// A machine with a new data directory.
+    pub(crate) fn new(plan: &Plan, members: &[InitialMember], node: usize) -> Host {
+        let named: Vec<(&str, &str)> = members.iter().map(|member| (member.name.as_str(), member.peer_addr.as_str())).collect();
+        let (mut rng, disk_rng) = (stream(plan.seed, &format!("process {node}")), stream(plan.seed, &format!("disk {node}")));
+        let identity = Identity {
+            cluster_id: data::cluster_id("", &named),
+            node: members[node].id,
+            name: members[node].name.clone(),
+            disk_id: DiskId(u128::from(rng.u64(..))),
+            members: members.to_vec(),
+        };
+        let mut disk = WatchedDisk::new();
+        data::init(&mut disk, &identity, &node::first_entry(members)).expect("an empty disk takes a node");
+        disk.set_space(plan.disk_bytes[node]);
+        Host {
+            identity,
+            disk,
+            former_disks: Vec::new(),
+            disk_plan: plan.disks[node].clone(),
+            disk_rng,
+            rng,
+            incarnation: 0,
+            process: None,
+            program: plan.level_max,
+            address: Address::first(node),
+            seed: None,
+            has_no_power: true,
+            clock: Clock::new(plan.clocks[node].rate_permille),
+            paused_until_us: 0,
+            inbox: Vec::new(),
+            tick_postponed: false,
+            turn_at_us: None,
+            late: (0, 0),
+            refuses_until_us: 0,
+            planned_death: None,
+            error_down_us: 0,
+            crash_loop: (VecDeque::new(), 0),
+            is_full: false,
+            slow_syncs: (0, 0),
+            sync_number: 0,
+            syncing: false,
+            after_sync: None,
+            overtaken: false,
+            wiped: false,
+            damage: None,
+            is_lost: false,
+            is_former: false,
+            first_incarnation_on_disk: 0,
+            refused: false,
+            inputs: 0,
+            waits_for_room: false,
+            backup: None,
+            newest_snapshot: None,
+        }
+    }
+
+    /// Replaces the disk.
+    pub(crate) fn set_disk(&mut self, identity: Identity, disk: WatchedDisk) {
+        let node = std::mem::replace(&mut self.identity, identity).node;
+        self.former_disks.push((node, std::mem::replace(&mut self.disk, disk)));
+        (self.newest_snapshot, self.backup, self.damage) = (None, None, None);
+        (self.wiped, self.is_lost, self.is_former, self.refused, self.is_full) = (false, false, false, false, false);
+        self.first_incarnation_on_disk = self.incarnation + 1;
+    }
+
+    /// Whether the disk of this member holds the entry, or a former disk of it did.
+    pub(crate) fn held(&self, member: NodeId, entry: EntryId) -> bool {
+        let former = self.former_disks.iter().map(|(node, disk)| (*node, disk));
+        former.chain([(self.identity.node, &self.disk)]).any(|(node, disk)| node == member && disk.holds(entry))
+    }
+
+    /// Another program fills the disk except for `free` bytes.
+    pub(crate) fn fill_disk(&mut self, free: u64) {
+        self.disk.set_space(Some(self.disk.used() + free));
+        self.is_full = true;
+    }
+
+    pub(crate) fn free_disk(&mut self) {
+        self.disk.set_space(None);
+        self.is_full = false;
+    }
+}

@@ -1,0 +1,584 @@
+//! The disk of a machine, and the part of the log that would survive a power cut at this instant in the worst case. This is computed from
+//! the bytes of every written batch, and from the fake disk's list of synced bytes. The state of the node and of its store is not used.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Deref;
+use std::rc::Rc;
+
+use data::limits::BLOCK_LEN;
+use data::{Disk, FakeDisk, File, Recovered, SyncStatus};
+use raft::{CoverageMarks, EntryId, HardState, Index, NodeId, Term};
+
+use crate::report::failure::must;
+
+/// A running node: the real one, on a simulated disk.
+pub(crate) type Process = node::Node;
+
+/// A disk whose writes are recorded; clones are handles on the same disk.
+#[derive(Clone, Debug)]
+pub(crate) struct WatchedDisk {
+    disk: FakeDisk,
+    watch: Rc<RefCell<Watch>>,
+}
+
+/// A batch, as it was written.
+#[derive(Clone, Debug)]
+pub(crate) struct Written {
+    pub(crate) first_index: Index,
+    /// Of the entry before the first.
+    pub(crate) prev_term: Term,
+    /// Terms, and digests of the encoded entries.
+    pub(crate) entries: Vec<(Term, u64)>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Watch {
+    /// All that was written.
+    log: Log,
+    /// Entries up to this index would survive a power cut.
+    durable_to: Index,
+    /// Term and vote that would survive a power cut.
+    hard_state: HardState,
+    /// Batches that are written and may not be durable yet; oldest first.
+    pending: VecDeque<Batch>,
+    /// Complete snapshots.
+    snapshots: Vec<Snapshot>,
+    /// Batches for the checker, which compares the logs of the nodes.
+    written: Vec<Written>,
+    /// Some entries that would have survived a power cut before may not survive one now.
+    holds_less: bool,
+    /// The process has ended: the next start shows which pending batches have survived.
+    crashed: bool,
+    has_started: bool,
+    coverage: CoverageMarks,
+}
+
+/// A log as positions and terms.
+#[derive(Clone, Debug, Default)]
+struct Log {
+    /// The entry before the first.
+    base: EntryId,
+    /// Term, and number of the segment that holds the entry.
+    entries: VecDeque<(Term, u64)>,
+}
+
+#[derive(Clone, Debug)]
+struct Batch {
+    path: Rc<str>,
+    offset: u64,
+    len: u64,
+    is_base: bool,
+    first_index: Index,
+    last_index: Index,
+    hard_state: HardState,
+    /// The entries that it has replaced.
+    replaced: Log,
+}
+
+#[derive(Clone, Debug)]
+struct Snapshot {
+    index: Index,
+    path: String,
+    len: u64,
+    is_durable: bool,
+}
+
+impl Log {
+    fn last_index(&self) -> Index {
+        Index(self.base.index.0 + self.entries.len() as u64)
+    }
+
+    fn last(&self) -> EntryId {
+        self.entries.back().map_or(self.base, |(term, _)| EntryId { index: self.last_index(), term: *term })
+    }
+
+    fn term_at(&self, index: Index) -> Option<Term> {
+        if index == self.base.index {
+            return Some(self.base.term);
+        }
+        let position = usize::try_from(index.0.checked_sub(self.base.index.0 + 1)?).ok()?;
+        self.entries.get(position).map(|(term, _)| *term)
+    }
+
+    /// Removes and returns all entries from `first` on.
+    fn cut(&mut self, first: Index) -> Log {
+        let kept = usize::try_from(first.0 - self.base.index.0 - 1).expect("the entries are in memory");
+        let base = EntryId { index: first.prev(), term: self.term_at(first.prev()).unwrap_or_default() };
+        Log { base, entries: self.entries.split_off(kept.min(self.entries.len())) }
+    }
+}
+
+impl WatchedDisk {
+    pub(crate) fn new() -> WatchedDisk {
+        WatchedDisk { disk: FakeDisk::new(), watch: Rc::default() }
+    }
+
+    /// A disk with the same content. Only what survives a power cut now is sure to be there.
+    pub(crate) fn copy(&self) -> WatchedDisk {
+        let mut watch = self.watch.borrow().clone();
+        watch.process_ends(&self.disk);
+        WatchedDisk { disk: self.disk.fork(), watch: Rc::new(RefCell::new(watch)) }
+    }
+
+    /// A disk that was just written by `kvnode recover`: all entries up to `last` are in a snapshot.
+    pub(crate) fn of_new_cluster(disk: FakeDisk, last: EntryId, term: Term) -> WatchedDisk {
+        let path = data::snapshot_path(last);
+        let len = disk.content(&path).map_or(0, |content| content.len() as u64);
+        let watch = Watch {
+            log: Log { base: last, entries: VecDeque::new() },
+            durable_to: last.index,
+            hard_state: HardState { term, voted_for: None },
+            snapshots: vec![Snapshot { index: last.index, path, len, is_durable: true }],
+            ..Watch::default()
+        };
+        WatchedDisk { disk, watch: Rc::new(RefCell::new(watch)) }
+    }
+
+    /// Replaces the disk by another one.
+    pub(crate) fn restore(&mut self, other: FakeDisk) {
+        self.disk = other;
+    }
+
+    /// Whether this entry would survive a power cut now, in the log or as part of a snapshot.
+    pub(crate) fn holds(&self, entry: EntryId) -> bool {
+        let watch = &mut *self.watch.borrow_mut();
+        watch.settle(&self.disk);
+        let in_log = entry.index <= watch.durable_to && watch.log.base.index < entry.index;
+        entry.index <= watch.snapshot_index() || in_log && watch.log.term_at(entry.index) == Some(entry.term)
+    }
+
+    /// The last index up to which all entries would survive a power cut now.
+    pub(crate) fn durable_index(&self) -> Index {
+        let watch = &mut *self.watch.borrow_mut();
+        watch.settle(&self.disk);
+        let snapshot_index = watch.snapshot_index();
+        if watch.log.base.index <= snapshot_index { watch.durable_to.max(snapshot_index) } else { snapshot_index }
+    }
+
+    /// Term and vote after a power cut now.
+    pub(crate) fn hard_state(&self) -> HardState {
+        let watch = &mut *self.watch.borrow_mut();
+        watch.settle(&self.disk);
+        watch.hard_state
+    }
+
+    /// The batches written since the last call.
+    pub(crate) fn take_written(&self, out: &mut Vec<Written>) {
+        out.append(&mut self.watch.borrow_mut().written);
+    }
+
+    /// Whether, since the last call, an entry may have been lost that would have survived a power cut before.
+    pub(crate) fn take_holds_less(&self) -> bool {
+        std::mem::take(&mut self.watch.borrow_mut().holds_less)
+    }
+
+    /// Moves the rare paths that were taken since the last call to `out`.
+    pub(crate) fn take_coverage(&self, out: &mut Vec<&'static str>) {
+        self.watch.borrow_mut().coverage.take(out);
+    }
+
+    /// A process ends; `how` applies the effect on the disk, of a kill or of a power cut.
+    pub(crate) fn crash(&self, how: impl FnOnce(&FakeDisk)) {
+        self.watch.borrow_mut().process_ends(&self.disk);
+        how(&self.disk);
+    }
+
+    /// Before `recovered`, on a damaged disk: snapshots may be gone, and the log may have begun anew. The checks of votes and leaders show whether that was safe.
+    pub(crate) fn recovered_from_damage(&self, recovered: &Recovered) {
+        let watch = &mut *self.watch.borrow_mut();
+        watch.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
+        // The node may now need a snapshot or a segment whose removal a power cut has undone.
+        if let Some(data::SnapshotInfo { meta, len }) = recovered.snapshot {
+            watch.snapshots.push(Snapshot { index: meta.last.index, path: data::snapshot_path(meta.last), len, is_durable: false });
+        }
+        let known = watch.log.base;
+        if let Some(end) = recovered.entries.iter().position(|meta| meta.id() == known) {
+            let oldest = self.disk.files().iter().map(|path| segment_number(path)).find(|number| *number > 0).unwrap_or(0);
+            recovered.entries[..=end].iter().rev().for_each(|meta| watch.log.entries.push_front((meta.term, oldest)));
+            watch.log.base = recovered.base;
+        }
+        if recovered.entries.is_empty() && recovered.base == recovered.snapshot.unwrap_or_default().meta.last {
+            watch.pending.clear();
+            watch.log = Log { base: recovered.base, entries: VecDeque::new() };
+            (watch.durable_to, watch.hard_state) = (recovered.base.index, recovered.hard_state);
+        }
+    }
+
+    /// A new process has read this from the disk. It must be what was durable, with or without the batches whose syncs had not returned.
+    pub(crate) fn recovered(&self, node: NodeId, recovered: &Recovered) {
+        let watch = &mut *self.watch.borrow_mut();
+        watch.recovered(node, recovered);
+        watch.settle(&self.disk);
+    }
+}
+
+impl Deref for WatchedDisk {
+    type Target = FakeDisk;
+
+    fn deref(&self) -> &FakeDisk {
+        &self.disk
+    }
+}
+
+impl Watch {
+    fn snapshot_index(&self) -> Index {
+        self.snapshots.iter().filter(|snapshot| snapshot.is_durable).map(|snapshot| snapshot.index).max().unwrap_or_default()
+    }
+
+    /// Takes account of the batches and snapshots that have become durable.
+    fn settle(&mut self, disk: &FakeDisk) {
+        if self.crashed {
+            return;
+        }
+        for snapshot in self.snapshots.iter_mut().filter(|snapshot| !snapshot.is_durable) {
+            snapshot.is_durable = disk.survives(&snapshot.path, 0, snapshot.len);
+        }
+        while let Some(batch) = self.pending.pop_front_if(|batch| disk.survives(&batch.path, batch.offset, batch.offset + batch.len)) {
+            self.hard_state = batch.hard_state;
+            // Entries that a later batch replaces do not count.
+            let replaced_from = self.pending.iter().map(|later| later.first_index).min();
+            self.durable_to = replaced_from.map_or(batch.last_index, |from| batch.last_index.min(from.prev()));
+        }
+    }
+
+    fn process_ends(&mut self, disk: &FakeDisk) {
+        self.settle(disk);
+        self.crashed = true;
+        if self.pending.iter().any(|batch| !batch.is_base && !batch.replaced.entries.is_empty()) {
+            self.coverage.mark("a crash happens before a log truncation is durable");
+        }
+    }
+
+    fn batch(&mut self, path: &Rc<str>, offset: u64, bytes: &[u8]) {
+        let Some(header) = Header::decode(bytes) else { return };
+        let (len, is_base, hard_state, first_index) = (header.batch_len, header.is_base, header.hard_state, header.first_index);
+        if self.crashed && !is_base {
+            return; // recovery writes the last good batch again
+        }
+        let segment = segment_number(path);
+        let prev_term = self.log.term_at(first_index.prev()).unwrap_or_default();
+        let entries = header.entries(bytes);
+        let last_index = Index(first_index.prev().0 + entries.len() as u64);
+        let replaced = match is_base {
+            true => {
+                let base = EntryId { index: first_index.prev(), term: header.last_entry_term };
+                std::mem::replace(&mut self.log, Log { base, entries: VecDeque::new() })
+            }
+            false => self.log.cut(first_index),
+        };
+        self.holds_less |= is_base || first_index <= self.durable_to;
+        self.durable_to = self.durable_to.min(first_index.prev());
+        self.log.entries.extend(entries.iter().map(|(term, _)| (*term, segment)));
+        self.pending.push_back(Batch { path: path.clone(), offset, len, is_base, first_index, last_index, hard_state, replaced });
+        if !entries.is_empty() {
+            self.written.push(Written { first_index, prev_term, entries });
+        }
+    }
+
+    /// A segment was removed, perhaps the spare one, which holds no entries.
+    fn segment_removed(&mut self, path: &str) {
+        let segment = segment_number(path);
+        let up_to = self.log.entries.partition_point(|(_, stands_in)| *stands_in <= segment);
+        if self.log.entries.get(up_to.wrapping_sub(1)).is_none_or(|(_, stands_in)| *stands_in < segment) {
+            return;
+        }
+        self.holds_less = true;
+        for (term, _) in self.log.entries.drain(..up_to) {
+            self.log.base = EntryId { index: self.log.base.index.next(), term };
+        }
+    }
+
+    fn recovered(&mut self, node: NodeId, recovered: &Recovered) {
+        assert!(self.crashed || !self.has_started, "{node} starts, but its previous process has not ended");
+        self.has_started = true;
+        let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
+        let found = |watch: &Watch| {
+            let hard_state = watch.pending.back().map_or(watch.hard_state, |batch| batch.hard_state);
+            (watch.log.last(), hard_state) == (last, recovered.hard_state)
+        };
+        let newest = (self.log.last(), self.pending.len());
+        while !found(self) {
+            let Some(batch) = self.pending.pop_back() else {
+                let known = (self.log.last(), self.hard_state, newest);
+                must!(
+                    false,
+                    "durable data is found after a restart",
+                    "{node} has found {last} and {:?}, not {known:?}",
+                    recovered.hard_state
+                );
+                return;
+            };
+            let Batch { is_base, first_index, replaced, .. } = batch;
+            if is_base {
+                self.log = replaced;
+            } else {
+                self.log.cut(first_index);
+                self.log.entries.extend(replaced.entries);
+            }
+            // The replaced entries were durable, unless their batch was itself pending.
+            let still_pending = self.pending.iter().map(|batch| batch.first_index).min();
+            self.durable_to = still_pending.map_or(self.log.last_index(), Index::prev);
+        }
+        for meta in &recovered.entries {
+            let known = self.log.term_at(meta.index);
+            let is_same = known == Some(meta.term) || meta.index <= self.log.base.index;
+            must!(is_same, "durable data is found after a restart", "{node} has found {}, there was {known:?}", meta.id());
+        }
+        let snapshot_index = recovered.snapshot.map_or(Index(0), |snapshot| snapshot.meta.last.index);
+        let durable = self.snapshot_index();
+        must!(
+            durable <= snapshot_index,
+            "durable data is found after a restart",
+            "{node} has found a snapshot of {snapshot_index}, not {durable}"
+        );
+        self.snapshots.retain(|snapshot| snapshot.index <= snapshot_index);
+        (self.crashed, self.holds_less) = (false, true);
+    }
+}
+
+/// The number in the name of a segment; 0 for other files.
+fn segment_number(path: &str) -> u64 {
+    let digits = path.strip_prefix("log/").and_then(|name| name.strip_suffix(".seg"));
+    digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(0)
+}
+
+fn snapshot_index(path: &str) -> Option<Index> {
+    let (index, _) = path.strip_prefix("snapshot/")?.strip_suffix(".snap")?.split_once('-')?;
+    u64::from_str_radix(index, 16).ok().map(Index)
+}
+
+/// The header of a batch, decoded by the table in `data::batch`, without its code.
+struct Header {
+    batch_len: u64,
+    is_base: bool,
+    entry_count: usize,
+    first_index: Index,
+    last_entry_term: Term,
+    hard_state: HardState,
+}
+
+const HEADER_LEN: usize = 64;
+/// In a recycled segment it is written with each batch, and the next batch overwrites it.
+const END_MARK_LEN: usize = 8;
+const ENTRY_HEADER_LEN: usize = 24;
+
+fn u32_at(bytes: &[u8], at: usize) -> usize {
+    u32::from_le_bytes(std::array::from_fn(|i| bytes[at + i])) as usize
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(std::array::from_fn(|i| bytes[at + i]))
+}
+
+impl Header {
+    /// `None`: zeros, or the header of a segment.
+    fn decode(bytes: &[u8]) -> Option<Header> {
+        let is_batch = HEADER_LEN <= bytes.len()
+            && u32_at(bytes, 0) != 0
+            && [0, END_MARK_LEN].iter().any(|mark_len| bytes.len() == HEADER_LEN + u32_at(bytes, 8) + (u32_at(bytes, 56) >> 16) + mark_len);
+        is_batch.then(|| Header {
+            batch_len: (HEADER_LEN + u32_at(bytes, 8)) as u64,
+            is_base: bytes[56] == 1,
+            entry_count: u32_at(bytes, 12),
+            first_index: Index(u64_at(bytes, 16)),
+            last_entry_term: Term(u64_at(bytes, 24)),
+            hard_state: HardState { term: Term(u64_at(bytes, 32)), voted_for: Some(u64_at(bytes, 40)).filter(|id| *id != 0).map(NodeId) },
+        })
+    }
+
+    fn entries(&self, batch: &[u8]) -> Vec<(Term, u64)> {
+        let mut rest = &batch[HEADER_LEN..];
+        let mut entry = || {
+            let (entry, behind) = rest.split_at(ENTRY_HEADER_LEN + u32_at(rest, 16));
+            rest = behind;
+            (Term(u64_at(entry, 0)), digest(entry))
+        };
+        (0..self.entry_count).map(|_| entry()).collect()
+    }
+}
+
+fn digest(bytes: &[u8]) -> u64 {
+    let add = |digest: u64, part: u64| {
+        let mixed = (digest ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed ^ (mixed >> 29)
+    };
+    let (words, rest) = bytes.as_chunks::<8>();
+    let digest = words.iter().fold(bytes.len() as u64, |digest, word| add(digest, u64::from_le_bytes(*word)));
+    rest.iter().fold(digest, |digest, byte| add(digest, u64::from(*byte)))
+}
+
+/// An open file, and the name that it was opened under.
+#[derive(Debug)]
+struct WatchedFile {
+    file: Box<dyn File>,
+    path: Rc<str>,
+    watch: Rc<RefCell<Watch>>,
+}
+
+impl WatchedFile {
+    fn written(&self, offset: u64, bytes: &[u8]) {
+        // Nothing but batches stands behind the header of a segment.
+        if HEADER_LEN as u64 <= offset && self.path.starts_with("log/") {
+            self.watch.borrow_mut().batch(&self.path, offset, bytes);
+        }
+    }
+}
+
+impl Disk for WatchedDisk {
+    fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
+        self.disk.list(dir)
+    }
+
+    fn make_dir(&mut self, dir: &str) -> io::Result<()> {
+        self.disk.make_dir(dir)
+    }
+
+    fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(WatchedFile { file: self.disk.create(path)?, path: path.into(), watch: self.watch.clone() }))
+    }
+
+    fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(WatchedFile { file: self.disk.open(path)?, path: path.into(), watch: self.watch.clone() }))
+    }
+
+    fn sync_finished(&mut self) -> io::Result<bool> {
+        self.disk.sync_finished()
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+        let file = self.disk.open(from)?;
+        let len = file.size()?;
+        self.settle();
+        self.disk.rename(from, to)?;
+        self.removed(from);
+        if let Some(index) = snapshot_index(to) {
+            let snapshot = Snapshot { index, path: to.to_owned(), len, is_durable: false };
+            self.watch.borrow_mut().snapshots.push(snapshot);
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, path: &str) -> io::Result<()> {
+        self.settle();
+        self.disk.remove(path)?;
+        self.removed(path);
+        Ok(())
+    }
+
+    fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
+        self.disk.sync_dir(dir)
+    }
+
+    fn last_sync_us(&self) -> u64 {
+        self.disk.last_sync_us()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes()
+    }
+}
+
+impl File for WatchedFile {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(offset, buf)
+    }
+
+    fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.file.read_direct(offset, buf)
+    }
+
+    /// Writes whole blocks, as a real disk does.
+    fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let mut bytes = parts.concat();
+        let (len, end) = (bytes.len(), offset + bytes.len() as u64);
+        bytes.extend_from_slice(
+            &[0; BLOCK_LEN][..usize::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end).expect("less than a block")],
+        );
+        let outcome = self.file.write_at(offset, &bytes);
+        // A write may fail in the padding, when its batch is complete.
+        let is_complete = |header: Header| {
+            let mut found = vec![0; usize::try_from(header.batch_len).expect("it is in memory")];
+            self.file.read_at(offset, &mut found).is_ok() && bytes.starts_with(&found)
+        };
+        if outcome.is_ok() || Header::decode(&bytes[..len]).is_some_and(is_complete) {
+            self.written(offset, &bytes[..len]);
+        }
+        outcome
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, bytes)?;
+        self.written(offset, bytes);
+        Ok(())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    fn start_sync(&self) -> io::Result<SyncStatus> {
+        self.file.start_sync()
+    }
+}
+
+impl WatchedDisk {
+    fn settle(&self) {
+        self.watch.borrow_mut().settle(&self.disk);
+    }
+
+    /// A name is gone, at least for now.
+    fn removed(&self, path: &str) {
+        let watch = &mut *self.watch.borrow_mut();
+        let snapshots = watch.snapshots.len();
+        watch.snapshots.retain(|snapshot| snapshot.path != path);
+        watch.holds_less |= watch.snapshots.len() < snapshots;
+        if segment_number(path) > 0 {
+            watch.segment_removed(path);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use data::{Identity, Options, Store};
+    use raft::{DiskId, EntryHeader, EntryKind, EntryMeta, Save, SaveToken};
+
+    use super::*;
+
+    fn save(store: &mut Store, first: u64, term: u64) {
+        let header = EntryHeader { term: Term(term), time_ms: 0, payload_len: 1, kind: EntryKind::Command };
+        let meta = |index| EntryMeta { index: Index(index), term: Term(term), payload_len: 1, kind: EntryKind::Command };
+        let entries: Vec<EntryMeta> = (first..first + 2).map(meta).collect();
+        entries.iter().for_each(|entry| store.stage(entry.index, &[&header.encode(), b"x"]));
+        let hard_state = HardState { term: Term(term), voted_for: None };
+        store.save(&Save { token: SaveToken(0), hard_state, commit_index: Index(1), entries }).expect("it is healthy");
+    }
+
+    #[test]
+    fn a_disk_holds_less_after_durable_entries_were_replaced() {
+        let members = Vec::new();
+        let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
+        let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(1), members };
+        let mut disk = WatchedDisk::new();
+        data::init(&mut disk, &identity, &node::first_entry(&[])).expect("an empty disk takes a node");
+        let (mut store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("it is whole");
+        disk.recovered(identity.node, &recovered);
+        assert!(disk.take_holds_less(), "a crash may have taken anything");
+        save(&mut store, 2, 1);
+        assert_eq!(disk.durable_index(), Index(3));
+        assert!(!disk.take_holds_less(), "it holds more");
+        save(&mut store, 3, 2);
+        assert!(disk.take_holds_less(), "3/t1 is gone");
+        assert!(!disk.holds(EntryId { index: Index(3), term: Term(1) }));
+    }
+}

@@ -1,0 +1,133 @@
+//! The steps of a turn in the simulator. Their order is the server's own: `node::turn`.
+
+use node::NodeError;
+use node::turn::{Environment, finish_work, turn};
+
+use crate::checks::Checker;
+use crate::faults::effects::Effect;
+use crate::machine::clock::Clock;
+use crate::machine::disk::{Process, WatchedDisk};
+use crate::machine::outgoing::Outgoing;
+use crate::network::Network;
+use crate::report::Report;
+
+/// Where an input comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Peer,
+    Client,
+}
+
+/// Why a node runs.
+pub(crate) enum TurnKind<'a> {
+    /// Its process has started.
+    Start,
+    Input(Source, &'a mut dyn FnMut(&mut Process)),
+    /// A tick or a deadline is due, or a pause has ended.
+    Timer,
+    /// A sync that it has waited for has returned. It continues where it was, so no tick is counted.
+    AfterSync,
+}
+
+/// A node during one turn.
+pub(crate) struct Simulated<'a, 'k> {
+    /// Its machine.
+    pub(crate) node: usize,
+    pub(crate) process: &'a mut Process,
+    pub(crate) kind: TurnKind<'k>,
+    /// True time.
+    pub(crate) now_us: u64,
+    pub(crate) clock: &'a mut Clock,
+    pub(crate) disk: &'a WatchedDisk,
+    pub(crate) network: &'a mut Network,
+    pub(crate) outgoing: Outgoing<'a>,
+    pub(crate) checker: &'a mut Checker,
+    pub(crate) report: &'a mut Report,
+    /// Whether a save waited for disk space at the last check.
+    pub(crate) waits_for_room: &'a mut bool,
+    /// How often conflicting entries were removed from the log.
+    pub(crate) truncations: u64,
+    /// The node has had an input since the last check.
+    pub(crate) is_unchecked: bool,
+}
+
+impl Simulated<'_, '_> {
+    pub(crate) fn run(&mut self) -> Result<(), NodeError> {
+        if matches!(self.kind, TurnKind::Start) {
+            finish_work(self)?;
+        }
+        let result = turn(self);
+        if result.is_ok() && (self.is_unchecked || !self.checker.is_as_it_was(self.process)) {
+            self.check();
+        }
+        result
+    }
+
+    fn read(&mut self, from: Source) {
+        if let TurnKind::Input(source, input) = &mut self.kind
+            && *source == from
+        {
+            input(self.process);
+            self.is_unchecked = true;
+        }
+    }
+
+    fn check(&mut self) {
+        self.is_unchecked = false;
+        self.truncations += u64::from(self.checker.look(self.process, self.disk));
+        let waited = std::mem::replace(self.waits_for_room, self.process.store().waits_for_room());
+        self.report.waiting_saves += u64::from(!waited && *self.waits_for_room);
+    }
+}
+
+impl Environment for Simulated<'_, '_> {
+    type Error = NodeError;
+
+    fn node(&mut self) -> &mut Process {
+        self.process
+    }
+
+    fn now_us(&self) -> u64 {
+        self.clock.micros(self.now_us)
+    }
+
+    fn take_ticks(&mut self) -> u32 {
+        if matches!(self.kind, TurnKind::AfterSync) { 0 } else { self.clock.take_ticks(self.now_us) }
+    }
+
+    fn read_peers(&mut self) {
+        self.read(Source::Peer);
+    }
+
+    /// The messages that came during a pause were passed in at its end.
+    fn catch_up(&mut self) -> Result<(), NodeError> {
+        self.report.effects[Effect::LongGap] += 1;
+        self.network.reset_silence(self.node, self.clock.instant(self.now_us));
+        Ok(())
+    }
+
+    fn read_clients(&mut self) -> Result<(), NodeError> {
+        self.read(Source::Client);
+        Ok(())
+    }
+
+    fn has_work(&mut self) -> bool {
+        self.process.has_work() || self.disk.sync_is_finished()
+    }
+
+    fn drive(&mut self) -> Result<(), NodeError> {
+        let led = self.process.raft().is_leader().then(|| self.process.raft().term());
+        let driven = self.process.drive(&mut self.outgoing);
+        self.check(); // also if the process ends now: its messages have left already
+        self.report.effects[Effect::HalfApplied] += u64::from(self.process.state().is_partial());
+        // Only a slow sync or a full disk can make a leader step down here: messages and ticks were handled before.
+        self.report.resignations += u64::from(led == Some(self.process.raft().term()) && !self.process.raft().is_leader());
+        driven
+    }
+
+    /// Messages leave after the turn, and those that follow a sync at its end.
+    fn send(&mut self) {}
+
+    /// Links cause events of their own, between turns.
+    fn serve_connections(&mut self) {}
+}

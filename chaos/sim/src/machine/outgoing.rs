@@ -1,0 +1,137 @@
+//! The messages of one turn of a node. If the node waits for a sync, messages that are sent after it leave that much later.
+
+use std::rc::Rc;
+
+use node::{Applied, ClientId, Outbox, State};
+use raft::{Index, Message, NodeId, Term};
+use wire::Purpose;
+use wire::client::Reply;
+use wire::peer::PeerFrame;
+
+use crate::checks::ledger::Ledger;
+use crate::checks::{Vote, is_kept, leads};
+use crate::machine::disk::WatchedDisk;
+
+/// Messages that leave at one instant.
+#[derive(Default, Debug)]
+pub(crate) struct Sent {
+    pub(crate) votes: Vec<Vote>,
+    /// Terms that the node claims to lead, each with its commit index.
+    pub(crate) leads: Vec<(Term, Index)>,
+    /// The node requests a read index from its leader.
+    pub(crate) asks: bool,
+    pub(crate) frames: Vec<SentFrame>,
+    pub(crate) replies: Vec<(ClientId, u64, Reply)>,
+}
+
+impl Sent {
+    pub(crate) fn is_empty(&self) -> bool {
+        let Sent { votes, leads, asks: _, frames, replies } = self;
+        frames.is_empty() && replies.is_empty() && votes.is_empty() && leads.is_empty()
+    }
+}
+
+/// One frame for a peer.
+#[derive(Clone, Debug)]
+pub(crate) struct SentFrame {
+    pub(crate) to: NodeId,
+    pub(crate) purpose: Purpose,
+    /// It is a reply.
+    pub(crate) is_answer: bool,
+    /// It relies on TCP to arrive once at most. All other frames may be duplicated or replayed.
+    pub(crate) arrives_once: bool,
+    pub(crate) frame: Rc<[u8]>,
+}
+
+/// Collects the messages of a turn.
+pub(crate) struct Outgoing<'a> {
+    node: NodeId,
+    disk: &'a WatchedDisk,
+    /// Records applied entries one by one.
+    ledger: &'a mut Ledger,
+    /// The frame that is being encoded.
+    bytes: &'a mut Vec<u8>,
+    done: Done,
+}
+
+/// All messages of a turn.
+#[derive(Default)]
+pub(crate) struct Done {
+    /// Sent before the save.
+    pub(crate) before: Sent,
+    /// Sent after the save began; `None`: there was no save.
+    pub(crate) behind: Option<Sent>,
+}
+
+impl<'a> Outgoing<'a> {
+    pub(crate) fn new(node: NodeId, disk: &'a WatchedDisk, ledger: &'a mut Ledger, bytes: &'a mut Vec<u8>) -> Outgoing<'a> {
+        Outgoing { node, disk, ledger, bytes, done: Done::default() }
+    }
+
+    pub(crate) fn finish(self) -> Done {
+        self.done
+    }
+
+    fn now(&mut self) -> &mut Sent {
+        self.done.behind.as_mut().unwrap_or(&mut self.done.before)
+    }
+}
+
+impl Outbox for Outgoing<'_> {
+    fn applied(&mut self, state: &State, entry: &[u8], _applied: &Applied) {
+        self.ledger.applied(self.node, state, entry);
+    }
+
+    fn send(&mut self, to: NodeId, message: &Message, entries: &[u8]) {
+        is_kept(self.node, to, message, self.disk);
+        self.bytes.clear();
+        wire::peer::encode_raft(message, entries, self.bytes);
+        let frame = self.bytes.as_slice().into();
+        let purpose = Purpose::of_message(message);
+        let vote = Vote::of(self.node, to, message);
+        let sent = self.now();
+        sent.frames.push(SentFrame { to, purpose, is_answer: is_answer(message), arrives_once: false, frame });
+        sent.votes.extend(vote);
+        sent.asks |= matches!(message, Message::ReadIndex { .. });
+        if let Some(leads) = leads(message).filter(|leads| sent.leads.last() != Some(leads)) {
+            sent.leads.push(leads);
+        }
+    }
+
+    fn send_auxiliary(&mut self, to: NodeId, frame: &PeerFrame<'_>) {
+        self.bytes.clear();
+        wire::peer::encode_peer(frame, self.bytes);
+        let bytes = self.bytes.as_slice().into();
+        let purpose = frame.purpose();
+        self.now().frames.push(SentFrame { to, purpose, is_answer: purpose == Purpose::Snapshot, arrives_once: false, frame: bytes });
+    }
+
+    fn forward(&mut self, to: NodeId, frame: &[u8]) {
+        self.now().frames.push(SentFrame { to, purpose: Purpose::Entries, is_answer: false, arrives_once: true, frame: frame.into() });
+    }
+
+    fn flush(&mut self) {
+        self.done.behind.get_or_insert_default();
+    }
+
+    fn reply(&mut self, client: ClientId, request_id: u64, reply: &Reply) {
+        self.now().replies.push((client, request_id, reply.clone()));
+    }
+}
+
+fn is_answer(message: &Message) -> bool {
+    match message {
+        Message::PreVoteReply { .. }
+        | Message::RequestVoteReply { .. }
+        | Message::AppendReply { .. }
+        | Message::HeartbeatReply { .. }
+        | Message::ReadIndexReply { .. } => true,
+        Message::PreVote { .. }
+        | Message::RequestVote { .. }
+        | Message::Append { .. }
+        | Message::InstallSnapshot { .. }
+        | Message::Heartbeat { .. }
+        | Message::ReadIndex { .. }
+        | Message::TimeoutNow { .. } => false,
+    }
+}

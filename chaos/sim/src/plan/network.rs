@@ -1,0 +1,89 @@
+//! The quality of the links between nodes, apart from temporary faults. Part of a plan.
+
+use std::collections::BTreeSet;
+
+use fastrand::Rng;
+use node::LINK_OUTPUT_BYTES_MAX;
+
+use crate::faults::kind::FaultKind;
+
+/// The delays, losses and bandwidth of one directed link.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LinkQuality {
+    /// The shortest delay.
+    pub base_us: u64,
+    /// The longest random delay on top of that.
+    pub jitter_us: u64,
+    /// Lost messages per thousand.
+    pub loss_permille: u32,
+    /// Duplicated messages per thousand.
+    pub twice_permille: u32,
+    /// The bandwidth; `None`: unlimited.
+    pub bytes_per_ms: Option<u64>,
+}
+
+/// The network of a run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NetworkPlan {
+    /// One of the two modes described in `network`.
+    pub in_order: bool,
+    /// In disorder, messages are also delivered after a restart of their receiver.
+    pub past_incarnations: bool,
+    /// The three connections share the bandwidth of the link.
+    pub shared_line: bool,
+    /// The limit of the bytes in transit on one connection; messages beyond it are dropped.
+    pub queue_bytes_max: u64,
+    /// The link from `a` to `b` is at `a * node_count + b`.
+    pub links: Vec<LinkQuality>,
+}
+
+impl LinkQuality {
+    /// Two machines in one local network.
+    pub const GOOD: LinkQuality = LinkQuality { base_us: 50, jitter_us: 950, loss_permille: 0, twice_permille: 0, bytes_per_ms: None };
+
+    fn draw(rng: &mut Rng, kinds: &BTreeSet<FaultKind>) -> LinkQuality {
+        let has = |kind: FaultKind| kinds.contains(&kind);
+        let (base_us, jitter_us) = match rng.u32(0..12) {
+            _ if !has(FaultKind::Delays) => (LinkQuality::GOOD.base_us, LinkQuality::GOOD.jitter_us),
+            0 => (rng.u64(50_000..200_000), rng.u64(1_000..20_000)),
+            1 | 2 => (rng.u64(1_000..20_000), rng.u64(1_000..60_000)),
+            _ => (rng.u64(50..5_000), rng.u64(500..20_000)),
+        };
+        LinkQuality {
+            base_us,
+            jitter_us,
+            loss_permille: if has(FaultKind::Loss) && rng.u32(0..4) > 0 { rng.u32(0..150) } else { 0 },
+            twice_permille: if has(FaultKind::Reordering) && rng.bool() { rng.u32(0..100) } else { 0 },
+            bytes_per_ms: (has(FaultKind::Queues) && rng.bool()).then(|| rng.u64(20..500)),
+        }
+    }
+}
+
+impl NetworkPlan {
+    /// All links are good, all connections in order.
+    pub fn good(node_count: usize) -> NetworkPlan {
+        NetworkPlan {
+            in_order: true,
+            past_incarnations: false,
+            shared_line: false,
+            queue_bytes_max: LINK_OUTPUT_BYTES_MAX as u64,
+            links: vec![LinkQuality::GOOD; node_count * node_count],
+        }
+    }
+
+    pub(crate) fn draw(rng: &mut Rng, node_count: usize, kinds: &BTreeSet<FaultKind>) -> NetworkPlan {
+        let in_order = !kinds.contains(&FaultKind::Reordering);
+        let has_queues = kinds.contains(&FaultKind::Queues);
+        // Most links of a seed are the same, or all are different.
+        let usual = LinkQuality::draw(rng, kinds);
+        let differ = rng.bool();
+        let link = |rng: &mut Rng| if differ || rng.u32(0..8) == 0 { LinkQuality::draw(rng, kinds) } else { usual };
+        NetworkPlan {
+            in_order,
+            past_incarnations: !in_order && rng.bool(),
+            shared_line: has_queues && rng.bool(),
+            queue_bytes_max: if has_queues { rng.u64(2_000..100_000) } else { LINK_OUTPUT_BYTES_MAX as u64 },
+            links: (0..node_count * node_count).map(|_| link(rng)).collect(),
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Named limits for the faults that a seed may draw.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::faults::kind::FaultKind;
+
+/// A kind of run. Within it every seed still draws its own mix.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Profile {
+    /// Some of all kinds of faults.
+    #[default]
+    Default,
+    /// No faults.
+    Calm,
+    /// Network faults only.
+    Network,
+    /// Disk faults; the network has none.
+    Disk,
+    /// Frequent kills and power cuts.
+    Crash,
+    /// Logs are so short, and nodes down for so long, that they need snapshots to catch up.
+    Snapshots,
+    /// Many clients, which are lost and resume their calls; few other faults.
+    Clients,
+    /// Keys and values of every length up to the limits; few other faults.
+    Sizes,
+    /// Mostly transfers between accounts, and reads of all accounts, with faults of all kinds.
+    Bank,
+    /// Mostly keys with leases that are kept and let go, and clients that follow them, with faults of all kinds.
+    Registry,
+    /// Clients that read the same few keys from memory while others write them, with faults of all kinds.
+    Caches,
+    /// All kinds of faults, at a high rate.
+    Storm,
+    /// Damaged files and power cuts, with faults of all kinds.
+    Damage,
+    /// Steady overwrites of a large state. At most one node lacks space or is stopped, and every write must be done in time.
+    Large,
+    /// A user with one prefix sends whatever may harm the others, before and after its removal. Without other faults, none of them may be refused.
+    Hostile,
+}
+
+impl Profile {
+    pub const ALL: [Profile; 15] = [
+        Profile::Default,
+        Profile::Calm,
+        Profile::Network,
+        Profile::Disk,
+        Profile::Crash,
+        Profile::Snapshots,
+        Profile::Clients,
+        Profile::Sizes,
+        Profile::Bank,
+        Profile::Registry,
+        Profile::Caches,
+        Profile::Storm,
+        Profile::Damage,
+        Profile::Large,
+        Profile::Hostile,
+    ];
+
+    /// The name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Profile::Default => "default",
+            Profile::Calm => "calm",
+            Profile::Network => "network",
+            Profile::Disk => "disk",
+            Profile::Crash => "crash",
+            Profile::Snapshots => "snapshots",
+            Profile::Clients => "clients",
+            Profile::Sizes => "sizes",
+            Profile::Bank => "bank",
+            Profile::Registry => "registry",
+            Profile::Caches => "caches",
+            Profile::Storm => "storm",
+            Profile::Damage => "damage",
+            Profile::Large => "large",
+            Profile::Hostile => "hostile",
+        }
+    }
+
+    /// Whether any seed may have faults of this kind.
+    pub fn has(self, kind: FaultKind) -> bool {
+        self.chance(kind) > 0
+    }
+
+    /// The percentage of seeds that have faults of this kind.
+    pub(crate) fn chance(self, kind: FaultKind) -> u32 {
+        use FaultKind::*;
+        let usual = match kind {
+            Kills | Cuts | Delays | Clocks => 75,
+            Pauses | Loss | SlowSyncs | PowerCuts | FullDisks | Resets | Damage => 50,
+            Reordering | DegradedLinks | Replays | SyncErrors | CrashLoops | LateTicks | RefusedDials | LateStarts | Transfers => 35,
+            WriteErrors | Queues | Replacements | Removals | Moves | Upgrades => 25,
+            Wipes | Recoveries => 20,
+        };
+        let is_networks = matches!(kind, Cuts | Resets | RefusedDials | DegradedLinks | Replays | Loss | Reordering | Delays | Queues);
+        let is_disks = matches!(
+            kind,
+            PowerCuts | CrashLoops | SlowSyncs | SyncErrors | WriteErrors | FullDisks | Damage | Wipes | Replacements | Recoveries
+        );
+        let rarely = usual / 4;
+        match self {
+            Profile::Default | Profile::Bank | Profile::Registry | Profile::Caches => usual,
+            Profile::Calm | Profile::Large => 0,
+            Profile::Damage => match kind {
+                Damage | PowerCuts => 100,
+                Wipes | Replacements | Removals | Recoveries => rarely,
+                _ => usual,
+            },
+            Profile::Hostile if matches!(kind, Kills | Cuts | Pauses) => rarely,
+            Profile::Hostile => 0,
+            Profile::Storm => 100,
+            Profile::Network if is_networks => 80,
+            Profile::Network => {
+                if matches!(kind, Clocks | Pauses | LateTicks | LateStarts | Transfers | Removals | Moves | Upgrades) {
+                    usual
+                } else {
+                    0
+                }
+            }
+            Profile::Disk if is_disks => 80,
+            Profile::Disk => {
+                if matches!(kind, Kills | Clocks | LateStarts | Transfers) {
+                    usual
+                } else {
+                    0
+                }
+            }
+            Profile::Crash => match kind {
+                Kills | PowerCuts | CrashLoops => 100,
+                SyncErrors | WriteErrors | LateStarts | Cuts | Wipes | Transfers | Replacements | Removals | Moves | Upgrades
+                | Recoveries => usual,
+                _ => rarely,
+            },
+            Profile::Snapshots => match kind {
+                Cuts | Kills => 100,
+                PowerCuts | CrashLoops | FullDisks | Resets | SyncErrors => 60,
+                Queues | Loss | Delays | Transfers | Replacements | Removals => usual,
+                _ => rarely,
+            },
+            Profile::Clients | Profile::Sizes => match kind {
+                Kills | Pauses | Delays | Transfers => usual,
+                Replacements | Removals | Recoveries => 0,
+                _ => rarely,
+            },
+        }
+    }
+}
+
+impl fmt::Display for Profile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// No profile has this name.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UnknownProfile(pub String);
+
+impl fmt::Display for UnknownProfile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<&str> = Profile::ALL.iter().map(|profile| profile.name()).collect();
+        write!(f, "there is no profile {}; there are {}", self.0, names.join(", "))
+    }
+}
+
+impl std::error::Error for UnknownProfile {}
+
+impl FromStr for Profile {
+    type Err = UnknownProfile;
+
+    fn from_str(text: &str) -> Result<Profile, UnknownProfile> {
+        Profile::ALL.into_iter().find(|profile| profile.name() == text).ok_or_else(|| UnknownProfile(text.to_owned()))
+    }
+}

@@ -1,0 +1,137 @@
+//! A failed run, as a value. A check that finds a violated rule unwinds the stack, and so do the assertions inside nodes, which do not depend on
+//! the simulator. `catch` turns both into one value.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::fmt;
+use std::panic::{
+    AssertUnwindSafe, {self},
+};
+use std::sync::Once;
+
+use crate::report::seconds::Seconds;
+
+/// The failure of a run. Its text begins with the last events and ends with the rule.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Failure {
+    pub seed: u64,
+    pub kind: FailureKind,
+    /// The violated rule. The text is the same for every violation of the rule, so that a smaller run can be compared. An assertion of a node is
+    /// identified by its place in the source.
+    pub rule: String,
+    /// The observed values.
+    pub detail: String,
+    /// Microseconds of virtual time.
+    pub at_us: u64,
+    /// The events before the failure, the newest last, if they were recorded (`run` does that).
+    pub last_events: Vec<String>,
+}
+
+/// The kinds of failures, the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum FailureKind {
+    /// Something happened that must never happen.
+    Safety,
+    /// Something did not happen in time, although no fault prevented it.
+    Liveness,
+    /// No violation is known, but the checker reached its limits.
+    Undecided,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.kind {
+            FailureKind::Safety => "safety",
+            FailureKind::Liveness => "liveness",
+            FailureKind::Undecided => "undecided",
+        };
+        self.last_events.iter().try_for_each(|event| writeln!(f, "{event}"))?;
+        write!(f, "seed {} at {} s, {kind}: {}: {}", self.seed, Seconds(self.at_us), self.rule, self.detail)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// A violated rule, without the time and the seed.
+#[derive(Debug)]
+pub(crate) struct Broken {
+    pub(crate) kind: FailureKind,
+    pub(crate) rule: String,
+    pub(crate) detail: String,
+}
+
+/// Ends the run because of a violated rule.
+pub(crate) fn broken(kind: FailureKind, rule: &str, detail: String) -> ! {
+    // Unlike `panic_any` this does not call the panic hook.
+    panic::resume_unwind(Box::new(Broken { kind, rule: rule.into(), detail }))
+}
+
+/// Checks a safety rule: `must!(leader == id, "election safety", "{term} has two leaders")`.
+macro_rules! must {
+    ($holds:expr, $rule:expr, $($detail:tt)+) => {
+        if !$holds {
+            $crate::report::failure::broken($crate::report::failure::FailureKind::Safety, $rule, format!($($detail)+));
+        }
+    };
+}
+pub(crate) use must;
+
+thread_local! {
+    static CATCHING: Cell<bool> = const { Cell::new(false) };
+    /// The source location of the last panic of this thread.
+    static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+/// Runs `work` and catches panics, without a message on the terminal. Other threads keep the program's panic hook.
+pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Broken> {
+    static HOOKED: Once = Once::new();
+    HOOKED.call_once(|| {
+        let others = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !CATCHING.get() {
+                return others(info);
+            }
+            let place = info.location().map_or_else(|| "nowhere".into(), |at| format!("{}:{}", at.file(), at.line()));
+            PLACE.set(place);
+        }));
+    });
+    let outer = CATCHING.replace(true);
+    // After a failure the state is only read, for the report.
+    let done = panic::catch_unwind(AssertUnwindSafe(work));
+    CATCHING.set(outer);
+    done.map_err(why)
+}
+
+fn why(panic: Box<dyn Any + Send>) -> Broken {
+    let panic = match panic.downcast::<Broken>() {
+        Ok(broken) => return *broken,
+        Err(panic) => panic,
+    };
+    let said = panic.downcast_ref::<String>().cloned().or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).into()));
+    let rule = format!("assertion at {}", PLACE.take());
+    Broken { kind: FailureKind::Safety, rule, detail: said.unwrap_or_else(|| "it says nothing".into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caught_failure_names_its_rule() {
+        assert_eq!(catch(|| 7).expect("nothing is wrong"), 7);
+        let terms = (3, 3);
+        let caught = catch(|| must!(terms.0 < terms.1, "terms rise", "{} after {}", terms.1, terms.0)).expect_err("they do not");
+        assert_eq!((caught.kind, caught.rule.as_str(), caught.detail.as_str()), (FailureKind::Safety, "terms rise", "3 after 3"));
+        let late = catch(|| broken(FailureKind::Liveness, "converges", "it did not".into())).expect_err("it says so");
+        assert_eq!((late.kind, late.rule.as_str()), (FailureKind::Liveness, "converges"));
+    }
+
+    #[test]
+    fn an_assertion_is_identified_by_its_location_and_not_by_its_values() {
+        let assertion = |value: u64| catch(move || assert_eq!(value, 0, "value {value}")).expect_err("it fails");
+        let (one, two) = (assertion(1), assertion(2));
+        assert_eq!(one.rule, two.rule);
+        assert!(one.rule.starts_with("assertion at chaos/sim/src/report/failure.rs:"), "{}", one.rule);
+        assert!(one.detail.contains("value 1") && two.detail.contains("value 2"), "{one:?} {two:?}");
+    }
+}

@@ -1,0 +1,210 @@
+//! Locks and leases as guards: they are renewed in the background, report their loss, and are released when they are dropped.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use raft::Index;
+use wire::{LeaseId, NewLease};
+
+use crate::error::ClerkError;
+use crate::handle::blocking::{block_on, block_within};
+use crate::handle::worker::{Order, Pending, Worker, locked};
+use crate::handle::{AsyncClerk, Clerk};
+use crate::keep_alive::KeepAlive;
+
+const DEFAULT_TTL: Duration = Duration::from_secs(15);
+
+/// A lock that is held.
+pub type LockGuard = Guard<Fence>;
+/// A lease that is alive. Its keys are deleted when it ends.
+pub type LeaseGuard = Guard<LeaseId>;
+
+/// One tenure of a lock. A transaction can [require](crate::Transaction::require) it, also in another process.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fence {
+    /// The name of the lock.
+    pub name: Vec<u8>,
+    /// Later holders have higher tokens.
+    pub token: Index,
+}
+
+/// A lock or lease that is renewed after each third of its TTL. It is lost, for good, if no renewal succeeds within the TTL.
+///
+/// Dropping it releases it. The guard of a [`Clerk`] waits for that; that of an async client leaves it to the background thread.
+///
+/// A process can be paused just after it has checked [`is_held`](Guard::is_held). Only a [`Fence`] protects against that.
+#[derive(Debug)]
+#[must_use = "dropping a guard releases it"]
+pub struct Guard<T> {
+    held: T,
+    registration: Registration,
+}
+
+/// The entry of a guard in the worker. It exists from the first request on, so that a dropped future leaves nothing behind.
+#[derive(Debug)]
+struct Registration {
+    worker: Arc<Worker>,
+    id: u64,
+    kept: Arc<Mutex<KeepAlive>>,
+    is_blocking: bool,
+}
+
+/// The settings of a lock that is to be acquired by the client `C`.
+#[derive(Clone, Debug)]
+#[must_use = "nothing is locked before `acquire`"]
+pub struct LockRequest<C = Clerk> {
+    clerk: C,
+    name: Vec<u8>,
+    shared: bool,
+    ttl: Duration,
+}
+
+impl Clerk {
+    /// Prepares a request for the lock with this name. Locks are granted in the order of the requests, and are not reentrant.
+    pub fn lock(&self, name: impl AsRef<[u8]>) -> LockRequest {
+        LockRequest::new(self.clone(), name.as_ref())
+    }
+
+    /// Grants a lease that lasts as long as its guard, and `ttl` longer if this process dies.
+    pub fn lease(&self, ttl: Duration) -> Result<LeaseGuard, ClerkError> {
+        block_on(self.0.lease(ttl)).map(Guard::blocking)
+    }
+}
+
+impl AsyncClerk {
+    /// See [`Clerk::lock`].
+    pub fn lock(&self, name: impl AsRef<[u8]>) -> LockRequest<AsyncClerk> {
+        LockRequest::new(self.clone(), name.as_ref())
+    }
+
+    /// See [`Clerk::lease`].
+    pub async fn lease(&self, ttl: Duration) -> Result<LeaseGuard, ClerkError> {
+        self.acquire(KeepAlive::lease(ttl), self.timeout, LeaseId::granted_at).await
+    }
+
+    async fn acquire<T>(&self, kept: KeepAlive, wait: Duration, held: impl FnOnce(Index) -> T) -> Result<Guard<T>, ClerkError> {
+        let (id, kept) = (self.worker.new_id(), Arc::new(Mutex::new(kept)));
+        let registration = Registration { worker: self.worker.clone(), id, kept: kept.clone(), is_blocking: false };
+        match self.worker.order(|reply| Order::Acquire { id, kept, wait, reply }).await {
+            Ok(token) => Ok(Guard { held: held(token), registration }),
+            Err(error) => {
+                let _ = registration.release().await; // otherwise the claim expires
+                Err(error)
+            }
+        }
+    }
+}
+
+impl<C> LockRequest<C> {
+    fn new(clerk: C, name: &[u8]) -> LockRequest<C> {
+        LockRequest { clerk, name: name.to_vec(), shared: false, ttl: DEFAULT_TTL }
+    }
+
+    /// How long the lock lasts without a renewal, for example after this process has died. The default is 15 seconds.
+    pub fn ttl(self, ttl: Duration) -> LockRequest<C> {
+        LockRequest { ttl, ..self }
+    }
+
+    /// Lets other shared requests hold the lock at the same time.
+    pub fn shared(self) -> LockRequest<C> {
+        LockRequest { shared: true, ..self }
+    }
+
+    async fn send(&self, clerk: &AsyncClerk, wait: Duration) -> Result<LockGuard, ClerkError> {
+        clerk.acquire(KeepAlive::lock(&self.name, self.shared, self.ttl), wait, |token| Fence { name: self.name.clone(), token }).await
+    }
+}
+
+impl LockRequest<Clerk> {
+    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. `Duration::ZERO` tries once; `Duration::MAX` waits for ever.
+    pub fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
+        block_on(self.send(&self.clerk.0, wait)).map(Guard::blocking)
+    }
+}
+
+impl LockRequest<AsyncClerk> {
+    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. Dropping the future leaves the queue.
+    pub async fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
+        self.send(&self.clerk, wait).await
+    }
+}
+
+impl<T> Guard<T> {
+    fn blocking(mut self) -> Guard<T> {
+        self.registration.is_blocking = true;
+        self
+    }
+
+    /// Whether it is not known to be lost. If another client ends it, that is noticed with the next renewal.
+    pub fn is_held(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    /// The time before which it does not expire, if no clock of the cluster runs faster than this one.
+    pub fn remaining(&self) -> Duration {
+        locked(&self.registration.kept).remaining()
+    }
+
+    /// Completes when it is lost.
+    pub async fn lost(&self) {
+        let _ = self.registration.worker.order(|reply| Order::Observe(self.registration.id, reply)).await;
+    }
+
+    /// Blocks until it is lost, or for this time. Returns whether it is lost.
+    pub fn wait_lost(&self, wait: Duration) -> bool {
+        block_within(wait, self.lost()).is_some() || !self.is_held()
+    }
+
+    /// Releases it, and blocks until the answer. [`ClerkError::LockLost`], [`ClerkError::LeaseNotFound`]: it had ended before.
+    pub fn release(self) -> Result<(), ClerkError> {
+        block_on(self.release_async())
+    }
+
+    /// Like `release`, without blocking.
+    pub async fn release_async(mut self) -> Result<(), ClerkError> {
+        self.registration.is_blocking = false;
+        self.registration.release().await
+    }
+}
+
+impl LockGuard {
+    /// The fencing token: later holders have higher ones.
+    pub fn token(&self) -> Index {
+        self.held.token
+    }
+}
+
+impl LeaseGuard {
+    /// The id of the lease.
+    pub fn id(&self) -> LeaseId {
+        self.held
+    }
+}
+
+impl From<&LockGuard> for Fence {
+    fn from(guard: &LockGuard) -> Fence {
+        guard.held.clone()
+    }
+}
+
+impl From<&LeaseGuard> for NewLease {
+    fn from(guard: &LeaseGuard) -> NewLease {
+        guard.held.into()
+    }
+}
+
+impl Registration {
+    /// Only the first call has an effect.
+    fn release(&self) -> Pending<()> {
+        self.worker.order(|reply| Order::Release(self.id, reply))
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let released = self.release();
+        if self.is_blocking {
+            let _ = released.wait(); // otherwise it expires
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! A scan: pages of one point in time. The next page is requested before the last one is read.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use raft::Index;
+use wire::{Item, Page};
+
+use crate::answer::Cursor;
+use crate::ask::Ask;
+use crate::error::ClerkError;
+use crate::handle::blocking::block_on;
+use crate::handle::worker::Pending;
+use crate::handle::{AsyncClerk, Clerk};
+use crate::range::Range;
+
+/// Iterates over keys and values in byte order, all as of one point in time.
+///
+/// The server keeps that point in time. It drops the scan if nothing is requested for 30 seconds, or if too much changes meanwhile. Then, or if the
+/// server is lost, the scan ends with [`ClerkError::ScanLost`], and the rest needs a new scan of a later point in time.
+///
+/// At most two pages are in memory, some 256 KiB each.
+#[derive(Debug)]
+pub struct Scan(AsyncScan);
+
+/// Like [`Scan`], as a stream.
+#[derive(Debug)]
+pub struct AsyncScan {
+    clerk: AsyncClerk,
+    position: Index,
+    age_ms: Option<u64>,
+    items: VecDeque<Item>,
+    next: Option<Pending>,
+}
+
+impl Clerk {
+    /// Scans a range, with the effects of all calls that finished before this one began, unless the range is stale. The timeout applies to each page.
+    pub fn scan(&self, range: Range) -> Result<Scan, ClerkError> {
+        block_on(self.0.scan(range)).map(Scan)
+    }
+}
+
+impl AsyncClerk {
+    /// See [`Clerk::scan`].
+    pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
+        let (Page { position, age_ms, items, .. }, cursor) = self.call(Ask::Scan(range)).await?.page();
+        Ok(AsyncScan { clerk: self.clone(), position, age_ms, items: items.into(), next: self.prefetch(cursor) })
+    }
+
+    fn prefetch(&self, cursor: Option<Cursor>) -> Option<Pending> {
+        cursor.map(|cursor| self.call(Ask::ScanNext { cursor }))
+    }
+}
+
+impl Scan {
+    /// The log index of its point in time.
+    pub fn position(&self) -> Index {
+        self.0.position()
+    }
+
+    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan began. `None`: not since it started.
+    pub fn age_ms(&self) -> Option<u64> {
+        self.0.age_ms()
+    }
+}
+
+impl Iterator for Scan {
+    type Item = Result<Item, ClerkError>;
+
+    /// An error is the last item.
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.items.pop_front().map(Ok).or_else(|| block_on(self.0.next()))
+    }
+}
+
+impl AsyncScan {
+    /// See [`Scan::position`].
+    pub fn position(&self) -> Index {
+        self.position
+    }
+
+    /// See [`Scan::age_ms`].
+    pub fn age_ms(&self) -> Option<u64> {
+        self.age_ms
+    }
+
+    /// The next key. An error is the last item.
+    pub async fn next(&mut self) -> Option<Result<Item, ClerkError>> {
+        poll_fn(|context| self.poll_item(context)).await
+    }
+
+    fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Item, ClerkError>>> {
+        while let Some(next) = self.next.as_mut().filter(|_| self.items.is_empty()) {
+            let answer = ready!(Pin::new(next).poll(context));
+            self.next = None;
+            let (page, cursor) = answer?.page();
+            (self.items, self.next) = (page.items.into(), self.clerk.prefetch(cursor));
+        }
+        Poll::Ready(self.items.pop_front().map(Ok))
+    }
+}
+
+#[cfg(feature = "async")]
+impl futures_core::Stream for AsyncScan {
+    type Item = Result<Item, ClerkError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_item(context)
+    }
+}

@@ -1,0 +1,234 @@
+//! A watch: every change of some keys, once and in order, without polling.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use raft::Index;
+use wire::{Change, Item, Page};
+
+use crate::ask::Ask;
+use crate::backoff::Backoff;
+use crate::core::{Answer, Cursor};
+use crate::error::ClerkError;
+use crate::handle::blocking::{block_on, block_within};
+use crate::handle::worker::Pending;
+use crate::handle::{AsyncClerk, Clerk};
+use crate::range::Range;
+
+/// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
+const IDLE_MS: u32 = 5_000;
+
+/// The keys to watch, and the position to start from.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct WatchOptions {
+    /// The keys. With `keys_only` there are no values. `limit` has no effect.
+    pub range: Range,
+    /// The position up to which all changes are known, such as an earlier [`Watch::position`]. `None`: from now on.
+    pub since: Option<Index>,
+    /// Where there is no position to continue from, begin with the keys as they are: without `since`, and when the changes since then are no longer kept.
+    pub with_state: bool,
+}
+
+impl WatchOptions {
+    /// The keys with this prefix as they are, and then their changes.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> WatchOptions {
+        WatchOptions { range: Range::prefix(prefix), since: None, with_state: true }
+    }
+}
+
+/// An update of the watched keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Update {
+    /// The keys as they are at one position, in pages. The changes after that position follow.
+    State {
+        /// The same in all pages.
+        position: Index,
+        /// In byte order.
+        items: Vec<Item>,
+        /// This is the first page. Discard all earlier state.
+        first: bool,
+        /// This is the last page.
+        last: bool,
+    },
+    /// All changes after the last update, up to this position. If a watch from now on begins without the state, its first update has no changes, only
+    /// the position.
+    Changes {
+        /// There are no others up to here.
+        position: Index,
+        /// In the order of the log. Those of a transaction come together.
+        changes: Vec<Change>,
+    },
+}
+
+/// A watch without I/O: which call comes next, and what its answer means. [`Watch`] and the simulator carry out the calls.
+#[derive(Clone, Debug)]
+pub struct Follow {
+    options: WatchOptions,
+    position: Option<Index>,
+    /// More pages of the state follow.
+    next_page: Option<Cursor>,
+}
+
+impl Follow {
+    /// Begins where the options say.
+    pub fn new(options: WatchOptions) -> Follow {
+        Follow { position: options.since, options, next_page: None }
+    }
+
+    /// See [`Watch::position`].
+    pub fn position(&self) -> Option<Index> {
+        self.position
+    }
+
+    /// See [`Watch::restart`].
+    pub fn restart(&mut self) {
+        (self.position, self.next_page) = (None, None);
+    }
+
+    /// The timeout for its calls, which may wait at the node, if that of other calls is `usual`.
+    pub fn timeout(usual: Duration) -> Duration {
+        usual.saturating_add(Duration::from_millis(IDLE_MS.into()))
+    }
+
+    /// The next call. Pass its answer to `take`.
+    pub fn ask(&self) -> Ask {
+        let range = self.options.range.clone();
+        match (self.next_page, self.position) {
+            (Some(cursor), _) => Ask::ScanNext { cursor },
+            (None, Some(since)) => Ask::Watch { range, since, wait_ms: IDLE_MS },
+            // Without the state, a scan of no keys returns the present position.
+            (None, None) => Ask::Scan(Range { limit: (!self.options.with_state).then_some(0), ..range }),
+        }
+    }
+
+    /// The update in an answer, if any. After an error, too, `ask` continues after the last update.
+    pub fn take(&mut self, answer: Result<Answer, ClerkError>) -> Result<Option<Update>, ClerkError> {
+        match answer {
+            Ok(Answer::Page { page: Page { items, position, .. }, next }) => {
+                let (first, last) = (self.next_page.is_none(), next.is_none());
+                self.next_page = next;
+                self.position = last.then_some(position);
+                Ok(Some(match self.options.with_state {
+                    true => Update::State { position, items, first, last },
+                    false => Update::Changes { position, changes: Vec::new() },
+                }))
+            }
+            Ok(Answer::Changes { position, changes }) => {
+                self.position = Some(position);
+                Ok((!changes.is_empty()).then_some(Update::Changes { position, changes }))
+            }
+            Ok(_) => unreachable!("the core answers what was asked"),
+            // Begin again with the state.
+            Err(ClerkError::ScanLost { .. }) => {
+                self.next_page = None;
+                Ok(None)
+            }
+            Err(ClerkError::PositionGone { .. }) if self.options.with_state => {
+                self.position = None;
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Returns every change of the watched keys, from any node.
+///
+/// A lost node is replaced by another, without gaps or repeats. An error does not end the watch either: the next call pauses, and continues after the last update.
+#[derive(Debug)]
+pub struct Watch(AsyncWatch);
+
+/// Like [`Watch`], as a stream without an end.
+#[derive(Debug)]
+pub struct AsyncWatch {
+    clerk: AsyncClerk,
+    follow: Follow,
+    call: Option<Pending>,
+    pause: Option<Pending<()>>,
+    backoff: Backoff,
+}
+
+impl Clerk {
+    /// Watches keys. The watch begins when its first update is requested.
+    pub fn watch(&self, options: WatchOptions) -> Watch {
+        Watch(self.0.watch(options))
+    }
+}
+
+impl AsyncClerk {
+    /// See [`Clerk::watch`].
+    pub fn watch(&self, options: WatchOptions) -> AsyncWatch {
+        AsyncWatch { clerk: self.clone(), follow: Follow::new(options), call: None, pause: None, backoff: Backoff::default() }
+    }
+}
+
+impl Watch {
+    /// The next update. `None`: there is none within this time.
+    pub fn next_within(&mut self, wait: Duration) -> Result<Option<Update>, ClerkError> {
+        block_within(wait, self.0.update()).transpose()
+    }
+
+    /// All changes up to here were returned: the `since` of a later watch that continues this one. `None`: not all of the state was returned yet.
+    pub fn position(&self) -> Option<Index> {
+        self.0.position()
+    }
+
+    /// Begins again as if there had been no `since`: with the state, if it was asked for.
+    pub fn restart(&mut self) {
+        self.0.restart();
+    }
+}
+
+impl Iterator for Watch {
+    type Item = Result<Update, ClerkError>;
+
+    /// Waits for the next update. It never returns `None`.
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(block_on(self.0.update()))
+    }
+}
+
+impl AsyncWatch {
+    /// The next update. Dropping the future loses none.
+    pub async fn update(&mut self) -> Result<Update, ClerkError> {
+        poll_fn(|context| self.poll_update(context)).await
+    }
+
+    /// See [`Watch::position`].
+    pub fn position(&self) -> Option<Index> {
+        self.follow.position()
+    }
+
+    /// See [`Watch::restart`].
+    pub fn restart(&mut self) {
+        self.follow.restart();
+        self.call = None;
+    }
+
+    fn poll_update(&mut self, context: &mut Context<'_>) -> Poll<Result<Update, ClerkError>> {
+        loop {
+            if let Some(pause) = &mut self.pause {
+                let _ = ready!(Pin::new(pause).poll(context)); // the call fails, too
+                self.pause = None;
+            }
+            let call = self.call.get_or_insert_with(|| self.clerk.submit(self.follow.ask(), Follow::timeout(self.clerk.timeout)));
+            let taken = self.follow.take(ready!(Pin::new(call).poll(context)));
+            self.call = None;
+            self.pause = Some(self.backoff.after(&taken)).filter(|pause| !pause.is_zero()).map(|pause| self.clerk.sleep(pause));
+            if let Some(update) = taken.transpose() {
+                return Poll::Ready(update);
+            }
+        }
+    }
+}
+
+#[cfg(feature = "async")]
+impl futures_core::Stream for AsyncWatch {
+    type Item = Result<Update, ClerkError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_update(context).map(Some)
+    }
+}

@@ -1,0 +1,254 @@
+//! The thread behind a clerk and its clones. It makes their calls, and renews their locks and leases.
+//! It is a thread because a guard must be renewed while its owner computes or blocks.
+
+mod lanes; // spreads calls over connections
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::AsRawFd as _;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::task::{Context, Poll};
+use std::thread::{
+    JoinHandle, {self},
+};
+use std::time::Duration;
+
+use futures_channel::oneshot::{Receiver, Sender, channel};
+use nix::sys::eventfd::{EfdFlags, EventFd};
+use raft::Index;
+
+use self::lanes::{Kind, Lanes, Outcome};
+use crate::answer::Answer;
+use crate::ask::Ask;
+use crate::driver::Driver;
+use crate::error::{ClerkError, effective, local};
+use crate::handle::blocking::block_on;
+use crate::keep_alive::{KeepAlive, SLEEP_MAX, Step, since_boot};
+use crate::options::Options;
+use crate::token::Token;
+
+/// How long the last clone of a clerk waits for the release of dropped guards.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+
+/// A call in flight. Await it, or [`wait`](Pending::wait). Dropping it drops only the result.
+#[derive(Debug)]
+#[must_use = "the call may fail"]
+pub struct Pending<T = Answer>(Receiver<Result<T, ClerkError>>);
+
+type Reply<T> = Sender<Result<T, ClerkError>>;
+
+impl<T> Pending<T> {
+    /// Blocks until the call has finished. [`ClerkError::Local`]: its clerk was dropped before, and the outcome is unknown.
+    pub fn wait(self) -> Result<T, ClerkError> {
+        block_on(self)
+    }
+}
+
+impl<T> Future for Pending<T> {
+    type Output = Result<T, ClerkError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let ended = |_| Err(local("waiting for a call")(std::io::Error::other("the thread of its clerk has ended")));
+        Pin::new(&mut self.0).poll(context).map(|result| result.unwrap_or_else(ended))
+    }
+}
+
+pub(crate) enum Order {
+    Call {
+        ask: Ask,
+        resumed: Option<Token>,
+        timeout: Duration,
+        reply: Reply<Answer>,
+    },
+    Sleep(Duration, Reply<()>),
+    /// Acquires a lock or lease within this time, replies with its token, and renews it.
+    Acquire {
+        id: u64,
+        kept: Arc<Mutex<KeepAlive>>,
+        wait: Duration,
+        reply: Reply<Index>,
+    },
+    /// Drops the reply when it is lost.
+    Observe(u64, Reply<()>),
+    Release(u64, Reply<()>),
+    Fork(Reply<Driver>),
+    Close,
+}
+
+/// No holder of a mutex of this crate leaves its value half changed.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The thread ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    orders: mpsc::Sender<Order>,
+    bell: Arc<Bell>,
+    thread: Option<JoinHandle<()>>,
+    next_id: AtomicU64,
+}
+
+/// Wakes the thread, with one system call for many orders.
+#[derive(Debug)]
+struct Bell {
+    event: EventFd,
+    has_rung: AtomicBool,
+}
+
+impl Worker {
+    pub(crate) fn start(endpoints: Vec<String>, options: Options) -> Result<Worker, ClerkError> {
+        let lanes = Lanes::new(endpoints, options)?;
+        let event = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
+            .map_err(|error| local("making an eventfd")(error.into()))?;
+        lanes.transport.watch(event.as_raw_fd()).map_err(local("watching a descriptor"))?;
+        let (bell, (orders, received)) = (Arc::new(Bell { event, has_rung: AtomicBool::new(false) }), mpsc::channel());
+        let state = State { lanes, guards: BTreeMap::new(), due: BTreeSet::new(), sleepers: BTreeMap::new(), closes: None };
+        let heard = bell.clone();
+        let thread = thread::Builder::new().name("clerk".into()).spawn(move || state.run(&received, &heard));
+        Ok(Worker { orders, bell, thread: Some(thread.map_err(local("starting a thread"))?), next_id: AtomicU64::new(0) })
+    }
+
+    pub(crate) fn order<T>(&self, order: impl FnOnce(Reply<T>) -> Order) -> Pending<T> {
+        let (reply, result) = channel();
+        let _ = self.orders.send(order(reply)); // the result tells if the thread has ended
+        if !self.bell.has_rung.swap(true, Ordering::SeqCst) {
+            let _ = self.bell.event.write(1); // its counter cannot overflow
+        }
+        Pending(result)
+    }
+
+    /// An id for a guard.
+    pub(crate) fn new_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        drop(self.order::<()>(|_| Order::Close));
+        // The thread itself may drop the last clone, with a task that it has woken.
+        self.thread.take().filter(|worker| worker.thread().id() != thread::current().id()).map(JoinHandle::join);
+    }
+}
+
+struct State {
+    lanes: Lanes<Caller>,
+    guards: BTreeMap<u64, Guarded>,
+    /// When each guard without a call in flight needs attention.
+    due: BTreeSet<(Duration, u64)>,
+    sleepers: BTreeMap<Duration, Vec<Reply<()>>>,
+    closes: Option<Duration>,
+}
+
+enum Caller {
+    User(Reply<Answer>),
+    Guard(u64),
+    Release(Reply<()>),
+}
+
+struct Guarded {
+    kept: Arc<Mutex<KeepAlive>>,
+    /// Until it is acquired: the end of the wait, and who waits.
+    acquiring: Option<(Duration, Reply<Index>)>,
+    observers: Vec<Reply<()>>,
+    /// A claim or grant is in flight. Its release needs the answer.
+    lacks_token: bool,
+    released: Option<Reply<()>>,
+}
+
+impl State {
+    fn run(mut self, orders: &mpsc::Receiver<Order>, bell: &Bell) {
+        loop {
+            bell.has_rung.swap(false, Ordering::SeqCst); // every write of the eventfd is a new event, so it is never read
+            orders.try_iter().for_each(|order| self.take(order));
+            let now = since_boot();
+            while let Some((_, id)) = self.due.first().copied().filter(|(due, _)| *due <= now) {
+                self.due.pop_first();
+                self.advance(id, None);
+            }
+            while let Some(woken) = self.sleepers.first_entry().filter(|first| *first.key() <= now) {
+                woken.remove().into_iter().for_each(|reply| drop(reply.send(Ok(()))));
+            }
+            let is_releasing = || !self.guards.is_empty() || self.lanes.callers().any(|caller| matches!(caller, Caller::Release(_)));
+            if self.closes.is_some_and(|closes| closes <= now || !is_releasing()) {
+                return;
+            }
+            let next =
+                [self.due.first().map(|(due, _)| *due), self.sleepers.keys().next().copied(), self.closes].into_iter().flatten().min();
+            let Ok(finished) = self.lanes.turn(next.map_or(SLEEP_MAX, |next| next.saturating_sub(now))) else { return };
+            for (caller, outcome) in finished {
+                match caller {
+                    Caller::User(reply) => drop(reply.send(outcome)),
+                    Caller::Guard(id) => self.advance(id, Some(outcome)),
+                    Caller::Release(reply) => drop(reply.send(outcome.and_then(|answer| effective(answer.written())).map(drop))),
+                }
+            }
+        }
+    }
+
+    fn take(&mut self, order: Order) {
+        match order {
+            Order::Call { ask, resumed: Some(token), reply, .. } if !token.is_of(&ask) => {
+                drop(reply.send(Err(ClerkError::Declined { message: "the token was made for another write".into() })));
+            }
+            Order::Call { ask, resumed, timeout, reply } => self.lanes.submit(Kind::Plain, ask, resumed, timeout, Caller::User(reply)),
+            Order::Sleep(time, reply) => self.sleepers.entry(since_boot() + time).or_default().push(reply),
+            Order::Acquire { id, kept, wait, reply } => {
+                let acquiring = Some((since_boot().saturating_add(wait), reply));
+                self.guards.insert(id, Guarded { kept, acquiring, observers: Vec::new(), lacks_token: false, released: None });
+                self.advance(id, None);
+            }
+            Order::Observe(id, reply) => {
+                if let Some(guard) = self.guards.get_mut(&id).filter(|guard| !locked(&guard.kept).has_ended()) {
+                    guard.observers.retain(|observer| !observer.is_canceled());
+                    guard.observers.push(reply);
+                }
+            }
+            Order::Release(id, reply) => {
+                let Some(guard) = self.guards.get_mut(&id) else { return };
+                guard.released.get_or_insert(reply);
+                if !guard.lacks_token {
+                    self.advance(id, None);
+                }
+            }
+            Order::Fork(reply) => drop(reply.send(self.lanes.driver())),
+            Order::Close => self.closes = Some(since_boot() + CLOSE_MAX),
+        }
+    }
+
+    /// Takes the next step for a guard, perhaps after a call.
+    fn advance(&mut self, id: u64, outcome: Option<Outcome>) {
+        let Some(guard) = self.guards.get_mut(&id) else { return };
+        let shared = guard.kept.clone();
+        // The clock is read under the lock, so no answer revives what a reader has seen expired.
+        let (mut kept, now, timeout) = (locked(&shared), since_boot(), self.lanes.options.timeout);
+        let error = outcome.and_then(|outcome| kept.finished(now, outcome).err());
+        guard.lacks_token = false;
+        if let Some(reply) = guard.released.take() {
+            self.guards.remove(&id);
+            return match kept.release(timeout) {
+                Some((ask, timeout)) => self.lanes.submit(Kind::Upkeep, ask, None, timeout, Caller::Release(reply)),
+                None => drop(reply.send(Ok(()))),
+            };
+        }
+        let wait = guard.acquiring.as_ref().filter(|_| !kept.is_held()).map_or(Duration::MAX, |(until, _)| until.saturating_sub(now));
+        if kept.has_ended() || wait.is_zero() && kept.token() != Index(0) {
+            let error = error.unwrap_or_else(|| if kept.remaining().is_zero() { kept.loss() } else { ClerkError::LockHeld });
+            drop(kept);
+            guard.acquiring.take().map(|(_, reply)| reply.send(Err(error)));
+            return guard.observers.clear();
+        }
+        match kept.next(now, timeout, wait) {
+            Step::Sleep(time) => drop(self.due.insert((now + time, id))),
+            Step::Call(ask, timeout) => {
+                guard.lacks_token = kept.is_acquiring();
+                self.lanes.submit(Kind::Upkeep, ask, None, timeout, Caller::Guard(id));
+            }
+        }
+        let (acquired, token) = (guard.acquiring.take_if(|_| kept.is_held()), kept.token());
+        drop(kept);
+        acquired.map(|(_, reply)| reply.send(Ok(token)));
+    }
+}

@@ -1,0 +1,320 @@
+//! Replaces everything in a data directory, for `kvnode recover` and `restore`. A crash at any moment leaves the old content or the new.
+//!
+//! The new files are written beside the old ones, under names that end in `.new`, and synced; `identity.new` comes last. Without that file the old
+//! content counts, and other new files are leftovers. With it the new content counts, and two steps remain:
+//!
+//! 1. The old files are deleted, `identity` last.
+//! 2. Once `identity` is gone, the new files get their final names, `identity.new` last.
+//!
+//! After a crash both can be repeated. `read_identity` fails until they are done, so that nobody opens a mixture: see `IdentityError::Unfinished`.
+
+use std::io;
+
+use raft::HardState;
+
+use crate::directory::identity::{IDENTITY, IDENTITY_COPY, IDENTITY_TMP, Identity, NEW_IDENTITY};
+use crate::directory::init::{init_after, io_error, remove_leftovers};
+use crate::directory::promised::PROMISED;
+use crate::directory::starts::STARTS;
+use crate::disk::{Disk, File, exists, remove_existing};
+use crate::error::InitError;
+use crate::log::free_segments::without_suffix;
+use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::snapshot::files::DAMAGED;
+use crate::snapshot::{SNAPSHOT_DIR, SnapshotEncoder, SnapshotMeta, parse_snapshot_name, snapshot_path};
+
+/// Suffix of the new files.
+pub(crate) const NEW: &str = ".new";
+
+/// Replaces everything in the directory by a snapshot of the state at `meta`, and an empty log after it. `content` appends the next piece of the
+/// snapshot, and returns whether more follows. The disk needs space for both the old and the new content. The directory may be empty, but a log
+/// without an identity is not replaced.
+pub fn replace(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    hard_state: HardState,
+    meta: SnapshotMeta,
+    content: impl FnMut(&mut Vec<u8>) -> bool,
+) -> Result<(), InitError> {
+    if !exists(disk, IDENTITY).map_err(io_error(IDENTITY))? {
+        disk.make_dir(LOG_DIR).map_err(io_error(LOG_DIR))?;
+        remove_leftovers(disk)?;
+    }
+    let mut new = NewFiles(&mut *disk);
+    new.clear().map_err(io_error("."))?;
+    let written = write_snapshot(&mut new, identity, meta, content).and_then(|()| init_after(&mut new, identity, hard_state, meta.last));
+    if written.is_err() {
+        // If the identity was renamed, but not synced, it is not certain which content the next start will find. Both are complete.
+        if new.open(IDENTITY).is_err() {
+            let _ = new.clear();
+        }
+        return written;
+    }
+    finish_replacement(disk).map_err(io_error("."))
+}
+
+/// Finishes a replacement that a crash has interrupted. Call it when `read_identity` fails with `IdentityError::Unfinished`. The caller has locked the
+/// directory.
+pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
+    if !exists(disk, NEW_IDENTITY)? {
+        return Ok(()); // another process has finished it
+    }
+    // The name may be only in the page cache, and the old files are needed until it is durable.
+    disk.sync_dir("")?;
+    if exists(disk, IDENTITY)? {
+        for dir in [LOG_DIR, SNAPSHOT_DIR] {
+            for name in disk.list(dir)? {
+                if SegmentName::parse(without_suffix(&name)).is_some() || parse_snapshot_name(&name).is_some() || name.contains(DAMAGED) {
+                    disk.remove(&format!("{dir}/{name}"))?;
+                }
+            }
+            disk.sync_dir(dir)?;
+        }
+        [IDENTITY_COPY, PROMISED[0], PROMISED[1]].into_iter().try_for_each(|path| remove_existing(disk, path))?;
+        disk.sync_dir("")?;
+        disk.remove(IDENTITY)?;
+        disk.sync_dir("")?;
+    }
+    for dir in [LOG_DIR, SNAPSHOT_DIR, ""] {
+        let names = NewFiles(&mut *disk).list(dir)?;
+        for path in names.iter().map(|name| path(dir, name)).filter(|path| path != IDENTITY) {
+            disk.rename(&(path.clone() + NEW), &path)?;
+        }
+        disk.sync_dir(dir)?;
+    }
+    disk.rename(NEW_IDENTITY, IDENTITY)?;
+    disk.sync_dir("")
+}
+
+fn write_snapshot(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    meta: SnapshotMeta,
+    mut content: impl FnMut(&mut Vec<u8>) -> bool,
+) -> Result<(), InitError> {
+    let path = snapshot_path(meta.last);
+    let mut write = || {
+        disk.make_dir(SNAPSHOT_DIR)?;
+        let file = disk.create(&path)?;
+        let mut encoder = SnapshotEncoder::new(identity.cluster_id, meta);
+        let (mut piece, mut bytes, mut len) = (Vec::new(), Vec::new(), 0);
+        let mut has_more = true;
+        while has_more {
+            has_more = content(&mut piece);
+            encoder.push(&piece, &mut bytes);
+            file.write_at(len, &bytes)?;
+            len += bytes.len() as u64;
+            piece.clear();
+            bytes.clear();
+        }
+        encoder.finish(&mut bytes);
+        file.write_at(len, &bytes)?;
+        file.sync()?;
+        disk.sync_dir(SNAPSHOT_DIR)
+    };
+    write().map_err(io_error(&path))
+}
+
+fn path(dir: &str, name: &str) -> String {
+    if dir.is_empty() { name.to_owned() } else { format!("{dir}/{name}") }
+}
+
+/// The new files of a directory, under their final names.
+#[derive(Debug)]
+struct NewFiles<'a>(&'a mut dyn Disk);
+
+impl NewFiles<'_> {
+    /// Deletes what an interrupted replacement has left.
+    fn clear(&mut self) -> io::Result<()> {
+        for dir in ["", LOG_DIR, SNAPSHOT_DIR] {
+            for name in self.list(dir)? {
+                self.remove(&path(dir, &name))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Disk for NewFiles<'_> {
+    fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
+        let names = match self.0.list(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            names => names?,
+        };
+        // The directory itself may hold files of other programs.
+        let is_ours = |name: &&str| !dir.is_empty() || [IDENTITY, IDENTITY_TMP, STARTS].contains(name);
+        Ok(names.iter().filter_map(|name| name.strip_suffix(NEW)).filter(is_ours).map(str::to_owned).collect())
+    }
+
+    fn make_dir(&mut self, dir: &str) -> io::Result<()> {
+        self.0.make_dir(dir)
+    }
+
+    fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        self.0.create(&(path.to_owned() + NEW))
+    }
+
+    fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
+        self.0.open(&(path.to_owned() + NEW))
+    }
+
+    fn sync_finished(&mut self) -> io::Result<bool> {
+        self.0.sync_finished()
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+        self.0.rename(&(from.to_owned() + NEW), &(to.to_owned() + NEW))
+    }
+
+    fn remove(&mut self, path: &str) -> io::Result<()> {
+        self.0.remove(&(path.to_owned() + NEW))
+    }
+
+    fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
+        self.0.sync_dir(dir)
+    }
+
+    fn last_sync_us(&self) -> u64 {
+        self.0.last_sync_us()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::{ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Index, NodeId, Save, SaveToken, Term};
+
+    use super::*;
+    use crate::directory::identity::read_identity;
+    use crate::error::IdentityError;
+    use crate::fake::FakeDisk;
+    use crate::inspect::{Record, inspect};
+    use crate::store::{Options, Store};
+
+    const META: SnapshotMeta = SnapshotMeta { last: EntryId { index: Index(7), term: Term(3) }, time_ms: 9 };
+    const CONTENT: [u8; 3000] = [5; 3000];
+
+    fn identity(number: u128) -> Identity {
+        Identity { cluster_id: ClusterId(number), node: NodeId(1), name: "n1".into(), disk_id: DiskId(number), members: vec![] }
+    }
+
+    fn old_disk() -> FakeDisk {
+        let mut disk = FakeDisk::new();
+        let entry = EntryHeader { term: Term(0), time_ms: 0, payload_len: 0, kind: EntryKind::NoOp }.encode();
+        crate::init(&mut disk, &identity(1), &entry).expect("nothing fails");
+        drop(Store::open(disk.clone(), &identity(1), Options::default()).expect("it is whole"));
+        disk
+    }
+
+    fn replace_all(disk: &mut FakeDisk) -> Result<(), InitError> {
+        let mut pieces = CONTENT.chunks(1000);
+        replace(disk, &identity(2), HardState { term: Term(4), voted_for: None }, META, |out| {
+            out.extend_from_slice(pieces.next().expect("there is more"));
+            pieces.len() > 0
+        })
+    }
+
+    /// Checks that the directory is the old one or the new one. Returns which.
+    fn number(disk: &FakeDisk, what: &str) -> u128 {
+        let found = read_identity(&mut disk.clone()).unwrap_or_else(|error| panic!("{what}: {error}")).expect("there is one");
+        let opened = Store::open(disk.clone(), &found, Options::default());
+        let (mut store, recovered) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
+        let mut content = Vec::new();
+        store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("it is whole");
+        if found == identity(1) {
+            assert_eq!((recovered.entries.len(), content.len()), (1, 0), "{what}");
+        } else {
+            assert_eq!((found, recovered.base, recovered.hard_state.term), (identity(2), META.last, Term(4)), "{what}");
+            assert_eq!((recovered.last_time_ms, content == CONTENT), (9, true), "{what}");
+        }
+        recovered.snapshot.map_or(1, |_| 2)
+    }
+
+    #[test]
+    fn a_crash_at_any_step_leaves_the_old_or_the_new_directory() {
+        let mut whole = old_disk();
+        let before = whole.steps();
+        replace_all(&mut whole).expect("nothing fails");
+        assert_eq!(number(&whole, "without a crash"), 2);
+        let (mut old, mut new, mut unfinished) = (0, 0, 0);
+        for step in 0..whole.steps() - before {
+            for seed in effort::sample(0..40) {
+                let (mut disk, what) = (old_disk(), format!("step {step}, seed {seed}"));
+                disk.stop_after(step);
+                if replace_all(&mut disk).is_ok() {
+                    continue; // only opening the result was left
+                }
+                disk.crash(seed);
+                if let Err(IdentityError::Unfinished) = read_identity(&mut disk) {
+                    unfinished += 1;
+                    let see = &mut |record: Record<'_>| {
+                        assert!(matches!(record, Record::NoIdentity(Some(IdentityError::Unfinished))), "{what}: {record:?}");
+                    };
+                    inspect(&mut disk, see).expect("it can be listed");
+                    // Another crash may interrupt that, too.
+                    disk.stop_after(seed % 12);
+                    if finish_replacement(&mut disk).is_err() {
+                        disk.crash(seed + 1);
+                    }
+                    disk.disarm();
+                    if let Err(IdentityError::Unfinished) = read_identity(&mut disk) {
+                        finish_replacement(&mut disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+                    }
+                }
+                match number(&disk, &what) {
+                    1 => old += 1,
+                    _ => new += 1,
+                }
+                disk.crash_losing_all();
+                number(&disk, &what);
+                replace_all(&mut disk).unwrap_or_else(|error| panic!("{what}, again: {error}"));
+                assert_eq!(number(&disk, &what), 2);
+                assert_eq!(disk.files(), whole.files(), "{what}");
+            }
+        }
+        assert!(effort::share(100) < old.min(new).min(unfinished), "{old} old, {new} new, {unfinished} unfinished");
+    }
+
+    #[test]
+    fn a_crash_leaves_an_empty_directory_empty_or_with_the_new_content() {
+        let mut whole = FakeDisk::new();
+        replace_all(&mut whole).expect("nothing fails");
+        assert_eq!(number(&whole, "without a crash"), 2);
+        for step in 0..whole.steps() {
+            for seed in 0..10 {
+                let (mut disk, what) = (FakeDisk::new(), format!("step {step}, seed {seed}"));
+                disk.stop_after(step);
+                if replace_all(&mut disk).is_ok() {
+                    continue; // only opening the result was left
+                }
+                disk.crash(seed);
+                finish_replacement(&mut disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+                if read_identity(&mut disk).unwrap_or_else(|error| panic!("{what}: {error}")).is_none() {
+                    replace_all(&mut disk).unwrap_or_else(|error| panic!("{what}, again: {error}"));
+                }
+                assert_eq!(number(&disk, &what), 2);
+            }
+        }
+    }
+
+    #[test]
+    fn a_log_without_an_identity_is_not_replaced() {
+        let mut disk = old_disk();
+        let (mut store, recovered) = Store::open(disk.clone(), &identity(1), Options::default()).expect("it is whole");
+        let hard_state = HardState { term: Term(1), ..recovered.hard_state };
+        store.save(&Save { token: SaveToken(1), hard_state, commit_index: Index(1), entries: vec![] }).expect("nothing fails");
+        drop(store);
+        disk.remove(IDENTITY).expect("it is there");
+        let files = disk.files();
+        assert!(matches!(replace_all(&mut disk), Err(InitError::LogWithoutIdentity { .. })));
+        assert_eq!(disk.files(), files);
+    }
+
+    #[test]
+    fn a_full_disk_leaves_the_old_directory_without_new_files() {
+        let mut disk = old_disk();
+        let files = disk.files();
+        disk.set_space(Some(disk.used() + 2000));
+        replace_all(&mut disk).expect_err("it is full");
+        assert_eq!((number(&disk, "full"), disk.files()), (1, files));
+    }
+}

@@ -1,0 +1,67 @@
+//! One clerk for many commands, which keeps its connections and its session between them.
+
+use std::cell::RefCell;
+use std::ops::{Deref, DerefMut};
+use std::rc::Rc;
+use std::time::Duration;
+
+use clerk::{Driver, Options};
+
+use crate::cli::tls_files::TlsFiles;
+use crate::failure::{Failure, plainly};
+
+/// The clerk while no command uses it. All clones share it.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct SharedClerk(Rc<RefCell<Option<StoredClerk>>>);
+
+/// The clerk while a command uses it. Dropping this gives it back.
+#[derive(Debug)]
+pub(crate) struct ClerkGuard {
+    kept: Option<StoredClerk>,
+    home: SharedClerk,
+}
+
+#[derive(Debug)]
+struct StoredClerk {
+    clerk: Driver,
+    endpoints: Vec<String>,
+    timeout: Duration,
+    tls: TlsFiles,
+}
+
+impl SharedClerk {
+    /// The clerk of the previous command if it has the same settings, else a new one.
+    pub(crate) fn acquire(&self, endpoints: &[String], timeout: Duration, tls: &TlsFiles) -> Result<ClerkGuard, Failure> {
+        let fits = |kept: &StoredClerk| kept.endpoints == endpoints && kept.timeout == timeout && kept.tls == *tls;
+        let kept = match self.0.take().filter(fits) {
+            Some(kept) => kept,
+            None => {
+                let options = Options { timeout, ..tls.options()? };
+                let clerk = Driver::new(endpoints.iter().cloned(), options).map_err(plainly)?;
+                StoredClerk { clerk, endpoints: endpoints.to_vec(), timeout, tls: tls.clone() }
+            }
+        };
+        Ok(ClerkGuard { kept: Some(kept), home: self.clone() })
+    }
+}
+
+impl Deref for ClerkGuard {
+    type Target = Driver;
+
+    fn deref(&self) -> &Driver {
+        &self.kept.as_ref().expect("only drop takes it").clerk
+    }
+}
+
+impl DerefMut for ClerkGuard {
+    fn deref_mut(&mut self) -> &mut Driver {
+        &mut self.kept.as_mut().expect("only drop takes it").clerk
+    }
+}
+
+impl Drop for ClerkGuard {
+    fn drop(&mut self) {
+        // A clerk with unfinished calls would return their results to the next command.
+        *self.home.0.borrow_mut() = self.kept.take().filter(|kept| kept.clerk.is_idle());
+    }
+}

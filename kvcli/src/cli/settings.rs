@@ -1,0 +1,266 @@
+//! The settings of a run: from options, else environment variables, else defaults.
+
+use std::ffi::OsString;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use clerk::{DEFAULT_TIMEOUT, Namespace, Purpose, Token, parse_endpoints};
+use text::words::quote;
+
+use crate::calls::shared_clerk::{ClerkGuard, SharedClerk};
+use crate::cli::tls_files::TlsFiles;
+use crate::cli::{Command, Global, Mode, parse_timeout, uses};
+use crate::failure::Failure;
+
+const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7117";
+const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(crate) struct Settings {
+    pub(crate) endpoints: Vec<String>,
+    /// No endpoints were given, so an error must say how to give them.
+    pub(crate) endpoints_are_default: bool,
+    /// As given by option, to be repeated in a printed command.
+    pub(crate) endpoints_flag: Option<String>,
+    pub(crate) namespace: Namespace,
+    /// Given by option or variable, perhaps empty. It must be repeated, too.
+    pub(crate) namespace_given: bool,
+    pub(crate) timeout: Duration,
+    pub(crate) tls: TlsFiles,
+    pub(crate) mode: Mode,
+    pub(crate) resume: Option<Token>,
+    /// Provides the clerk, and takes it back afterwards.
+    pub(crate) shared_clerk: SharedClerk,
+}
+
+impl Settings {
+    /// Checks the settings before anything is done.
+    pub(crate) fn new(global: Global, command: &Command, env: impl Fn(&str) -> Option<OsString>) -> Result<Settings, Failure> {
+        let endpoints = given(&global.endpoints, "--endpoints", "KVCLI_ENDPOINTS", &env)?;
+        let timeout = given(&global.timeout, "--timeout", "KVCLI_TIMEOUT", &env)?;
+        let output = given(&global.output, "--output", "KVCLI_OUTPUT", &env)?;
+        let namespace = match uses(command.name(), "namespace") {
+            true => given(&global.namespace, "--namespace", "KVCLI_NAMESPACE", &env)?,
+            false => None,
+        };
+        let default_timeout = if matches!(command, Command::Wait { .. }) { DEFAULT_WAIT_TIMEOUT } else { DEFAULT_TIMEOUT };
+        let mode = match output {
+            Some(given) => {
+                let mode = given.parse(|text| Mode::from_str(text, false).map_err(|_| unknown_mode(text)))?;
+                if !command.takes(mode) {
+                    let several = if matches!(command, Command::Get { .. }) { " of several keys" } else { "" };
+                    return Err(Failure::Usage(format!("{}: {}{several} has no {} output", given.origin, command.name(), given.text)));
+                }
+                mode
+            }
+            None => default_mode(command, std::io::stdout().is_terminal()),
+        };
+        let tls = TlsFiles::new(&global.tls, |flag, name, variable| Ok(given(flag, name, variable, &env)?.map(|given| given.text)))?;
+        check_resume(global.resume.as_ref(), command)?;
+        Ok(Settings {
+            endpoints_are_default: endpoints.is_none(),
+            endpoints: match endpoints {
+                Some(given) => given.parse(|text| parse_endpoints(text).map_err(|error| error.to_string()))?,
+                None => vec![DEFAULT_ENDPOINTS.into()],
+            },
+            endpoints_flag: global.endpoints,
+            namespace_given: namespace.is_some(),
+            namespace: namespace.map(|given| Namespace::new(&given.text)).unwrap_or_default(),
+            timeout: timeout.map(|given| given.parse(parse_timeout)).transpose()?.unwrap_or(default_timeout),
+            tls,
+            mode,
+            resume: global.resume,
+            shared_clerk: SharedClerk::default(),
+        })
+    }
+}
+
+/// A token can only be used with the kind of command that printed it.
+fn check_resume(token: Option<&Token>, command: &Command) -> Result<(), Failure> {
+    let is_load = matches!(command, Command::Load(_));
+    let refuse = |why: String| Err(Failure::Usage(format!("--resume: {why}")));
+    match token.map(|token| token.purpose) {
+        Some(Purpose::Write) if is_load => refuse("this token settles one write, and cannot continue a load".into()),
+        Some(Purpose::Load) if !is_load => refuse(format!("this token continues a load, and cannot settle this {}", command.name())),
+        _ => Ok(()),
+    }
+}
+
+/// A setting and its origin, for error messages.
+struct Given {
+    text: String,
+    origin: &'static str,
+}
+
+impl Given {
+    fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Failure> {
+        parse(&self.text).map_err(|why| Failure::Usage(format!("{}: {why}", self.origin)))
+    }
+}
+
+fn given(
+    flag: &Option<String>,
+    flag_name: &'static str,
+    variable: &'static str,
+    env: &impl Fn(&str) -> Option<OsString>,
+) -> Result<Option<Given>, Failure> {
+    if let Some(text) = flag {
+        return Ok(Some(Given { text: text.clone(), origin: flag_name }));
+    }
+    // `KVCLI_TIMEOUT= kvcli ...` unsets a variable for one command.
+    match env(variable).filter(|text| !text.is_empty()).map(OsString::into_string) {
+        None => Ok(None),
+        Some(Ok(text)) => Ok(Some(Given { text, origin: variable })),
+        Some(Err(text)) => Err(Failure::Usage(format!("{variable}: {} is not UTF-8", text.display()))),
+    }
+}
+
+fn unknown_mode(text: &str) -> String {
+    format!("{text:?} is not an output mode (expected table, plain, raw, json or jsonl)")
+}
+
+fn default_mode(command: &Command, on_terminal: bool) -> Mode {
+    match command {
+        _ if on_terminal => Mode::Table,
+        Command::Get { keys, .. } if keys.len() == 1 => Mode::Raw,
+        _ => Mode::Plain,
+    }
+}
+
+/// The command that continues with this token, quoted for a shell.
+pub(crate) fn finish_line(settings: &Settings, token: &Token, command: &str) -> String {
+    format!("kvcli --resume {token}{}{} {command}", same_key(settings), settings.tls.flags)
+}
+
+/// The options that determine which key is meant.
+pub(crate) fn same_key(settings: &Settings) -> String {
+    let endpoints = settings.endpoints_flag.as_ref().map(|given| format!(" --endpoints {}", quote(given.as_bytes())));
+    // Also repeat a namespace from the environment, and an empty one that has replaced it: on another machine the key would differ.
+    let namespace = settings.namespace_given.then(|| format!(" --namespace={}", quote(settings.namespace.prefix())));
+    format!("{}{}", endpoints.unwrap_or_default(), namespace.unwrap_or_default())
+}
+
+pub(crate) fn clerk(settings: &Settings) -> Result<ClerkGuard, Failure> {
+    settings.shared_clerk.acquire(&settings.endpoints, settings.timeout, &settings.tls)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(args: &[&str], env: &[(&str, &str)]) -> Result<Settings, Failure> {
+        let words: Vec<OsString> = [&["kvcli"], args].concat().into_iter().map(OsString::from).collect();
+        let cli = crate::cli::parse::parse(&words).unwrap();
+        let look_up = |name: &str| env.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value));
+        Settings::new(cli.global, &cli.command, look_up)
+    }
+
+    #[test]
+    fn options_override_the_environment_and_the_environment_overrides_defaults() {
+        let env = [("KVCLI_ENDPOINTS", "a,b:1"), ("KVCLI_TIMEOUT", "2s"), ("KVCLI_OUTPUT", "json")];
+        let by_default = settings(&["get", "k"], &[]).unwrap();
+        assert!(by_default.endpoints_are_default);
+        assert_eq!((by_default.endpoints, by_default.timeout), (vec!["127.0.0.1:7117".into()], Duration::from_secs(5)));
+        let by_env = settings(&["get", "k"], &env).unwrap();
+        assert_eq!(
+            (by_env.endpoints, by_env.timeout, by_env.mode),
+            (vec!["a:7117".into(), "b:1".into()], Duration::from_secs(2), Mode::Json)
+        );
+        let by_flag = settings(&["get", "k", "--endpoints", "[::1]", "--timeout", "1s", "-o", "plain"], &env).unwrap();
+        assert_eq!((by_flag.endpoints, by_flag.timeout, by_flag.mode), (vec!["[::1]:7117".into()], Duration::from_secs(1), Mode::Plain));
+    }
+
+    #[test]
+    fn an_empty_environment_variable_is_ignored() {
+        let settings = settings(&["status"], &[("KVCLI_ENDPOINTS", ""), ("KVCLI_TIMEOUT", ""), ("KVCLI_OUTPUT", "")]).unwrap();
+        assert!(settings.endpoints_are_default);
+    }
+
+    #[test]
+    fn the_resume_command_names_the_same_key_in_any_environment() {
+        let env = [("KVCLI_NAMESPACE", "team")];
+        for (args, env, flag) in [
+            (&["put", "k", "v"][..], &[][..], ""),
+            (&["put", "k", "v"], &env, " --namespace=team/"),
+            (&["--namespace=", "put", "k", "v"], &env, " --namespace=''"),
+            (&["lease", "revoke", "1"], &env, ""), // it has no such option
+        ] {
+            assert_eq!(same_key(&settings(args, env).unwrap()), flag, "{args:?}");
+        }
+    }
+
+    #[test]
+    fn wait_has_a_longer_default_timeout() {
+        assert_eq!(settings(&["wait"], &[]).unwrap().timeout, Duration::from_secs(30));
+        assert_eq!(settings(&["wait", "--timeout", "2s"], &[]).unwrap().timeout, Duration::from_secs(2));
+    }
+
+    #[test]
+    fn an_invalid_setting_is_reported_with_its_origin() {
+        for (origin, text) in [
+            ("--endpoints", "a:x"),
+            ("KVCLI_ENDPOINTS", "a:0"),
+            ("--timeout", "5"),
+            ("KVCLI_TIMEOUT", "soon"),
+            ("--output", "xml"),
+            ("KVCLI_OUTPUT", "raw"),
+        ] {
+            let result =
+                if origin.starts_with('-') { settings(&["status", origin, text], &[]) } else { settings(&["status"], &[(origin, text)]) };
+            match result {
+                Err(Failure::Usage(message)) => assert!(message.contains(origin) && message.contains(text), "{message}"),
+                other => panic!("{origin} {text}: {other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn every_command_accepts_an_output_mode_or_refuses_it_before_it_starts() {
+        let commands: [(&[&str], &str); 13] = [
+            (&["put", "k", "v"], "table plain json jsonl"),
+            (&["append", "k", "v"], "table plain json jsonl"),
+            (&["delete", "k"], "table plain json jsonl"),
+            (&["cas", "--absent", "k", "v"], "table plain json jsonl"),
+            (&["get", "k"], "table plain raw json jsonl"),
+            (&["scan"], "table plain json jsonl"),
+            (&["watch"], "table plain json jsonl"),
+            (&["dump"], "table plain json jsonl"),
+            (&["load"], "table plain json jsonl"),
+            (&["status"], "table plain json jsonl"),
+            (&["wait"], "table plain json jsonl"),
+            (&["bench"], "table plain json jsonl"),
+            (&["shell"], "table plain raw json jsonl"),
+        ];
+        for (args, taken) in commands {
+            for mode in ["table", "plain", "raw", "json", "jsonl"] {
+                let result = settings(&[args, &["-o", mode]].concat(), &[]);
+                match taken.split(' ').any(|one| one == mode) {
+                    true => assert!(result.is_ok(), "{args:?} {mode}"),
+                    false => assert!(matches!(result, Err(Failure::Usage(_))), "{args:?} {mode}"),
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_token_resumes_only_the_kind_of_command_that_printed_it() {
+        let text = |purpose| {
+            let (cluster_id, session, birth_index) = (raft::ClusterId(1), wire::SessionId(2), raft::Index(3));
+            Token { purpose, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 4 }.to_string()
+        };
+        let (write, load) = (text(Purpose::Write), text(Purpose::Load));
+        let resume = |token: &str, command: &[&str]| settings(&[command, &["--resume", token]].concat(), &[]);
+        assert_eq!(resume(&write, &["put", "k", "v"]).unwrap().resume, Some(write.parse().unwrap()));
+        assert_eq!(resume(&load, &["load", "f"]).unwrap().resume, Some(load.parse().unwrap()));
+        for (token, command, why) in [
+            (&write, &["load", "f"][..], "settles one write"),
+            (&load, &["append", "k", "v"], "continues a load, and cannot settle this append"),
+        ] {
+            match resume(token, command) {
+                Err(Failure::Usage(message)) => assert!(message.contains(why), "{message}"),
+                other => panic!("{command:?}: {other:?}"),
+            }
+        }
+    }
+}

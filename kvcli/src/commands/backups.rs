@@ -1,0 +1,233 @@
+//! `kvcli backup`: saves the keys, users and leases of one point in time in a file, and checks such a file. The crate `backup` has the format.
+
+mod args; // its options
+
+use std::fs::File;
+use std::io::{
+    IsTerminal as _, Write as _, {self},
+};
+use std::os::fd::AsFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::Context as _;
+use backup::{Summary, Writer};
+use clerk::{Answer, Ask, ClerkError, Driver, Item, Range};
+use serde::Serialize;
+use tempfile::NamedTempFile;
+use text::Progress;
+use wire::image::KeyImage;
+use wire::{BackupPart, RejectedReason};
+
+pub(crate) use self::args::BackupArgs;
+use self::args::BackupCommand;
+use crate::calls;
+use crate::calls::interrupts::Interrupts;
+use crate::cli::Mode;
+use crate::cli::settings::{Settings, clerk};
+use crate::failure::{Failure, plainly};
+use crate::output::escape::escape;
+use crate::output::{at_once, document, say, warn};
+
+/// The last millisecond of the year 9999.
+const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+#[derive(Serialize)]
+struct Document {
+    keys: u64,
+    /// This and the next are `null` if the backup has keys only.
+    users: Option<u64>,
+    leases: Option<u64>,
+    position: u64,
+    bytes: u64,
+    time: String,
+    cluster_id: String,
+}
+
+pub(crate) fn run(args: BackupArgs, settings: &Settings) -> Result<(), Failure> {
+    let is_piped = args.file.as_ref().is_some_and(|file| file == "-");
+    let (summary, name) = match args {
+        BackupArgs { command: Some(BackupCommand::Verify { file }), .. } => (verify(&file)?, shown(&file)),
+        _ if is_piped => (pipe(settings)?, "standard output".to_owned()),
+        BackupArgs { file: Some(file), force, .. } => (save(&file, force, settings)?, shown(&file)),
+        BackupArgs { .. } => unreachable!("the parser requires a file"),
+    };
+    let Summary { cluster_id, position, time_ms, cluster_time_ms, keys, users, leases, bytes } = summary;
+    if cluster_time_ms.is_none() {
+        warn(settings.mode, "this backup has no users and no leases, because it comes from an older version. Upgrade, and make another");
+    }
+    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX))).to_string();
+    let (position, cluster_id, others) = (position.0, cluster_id.to_string(), cluster_time_ms.map(|_| (users, leases)));
+    let print = |out: &mut Vec<u8>| match settings.mode {
+        Mode::Json | Mode::Jsonl => {
+            let (users, leases) = others.unzip();
+            document(out, &Document { keys, users, leases, position, bytes, time, cluster_id })
+        }
+        _ => {
+            let others = others.map_or(String::new(), |(users, leases)| format!(", {users} users, {leases} leases"));
+            writeln!(out, "{name}: {keys} keys as of position {position} of cluster {cluster_id}{others}, {time}, {bytes} bytes")
+        }
+    };
+    if is_piped { Ok(at_once(print)?) } else { say(print) }
+}
+
+/// Opens a file to be read. `-` is standard input.
+pub(crate) fn open(path: &Path) -> Result<File, Failure> {
+    let file = if path == "-" { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(path) };
+    file.with_context(|| format!("cannot read {}", shown(path))).map_err(Failure::Local)
+}
+
+fn verify(path: &Path) -> Result<Summary, Failure> {
+    let file = open(path)?;
+    let (mut progress, total) = (Progress::begin(), file.metadata().ok().map(|file| file.len()));
+    let read = backup::read(file, |_| true, |done| progress.show_bytes("verifying", done, total));
+    progress.clear();
+    read.map_err(|error| match error {
+        backup::Error::Io(error) => Failure::Local(anyhow::Error::new(error).context(format!("cannot read {}", shown(path)))),
+        error => Failure::No(format!("{} cannot be restored: {error}", shown(path))),
+    })
+}
+
+fn pipe(settings: &Settings) -> Result<Summary, Failure> {
+    if io::stdout().is_terminal() {
+        return Err(Failure::Usage("a backup is binary, and standard output is a terminal: name a file, or use a pipe".to_owned()));
+    }
+    // The reader may be slow, and the user may press Ctrl-C meanwhile.
+    fetch(settings, |bytes, interrupts| interrupts.let_through(|| say(|out| out.write_all(bytes))))
+}
+
+/// The most bytes of a backup that may be unsynced. If a node uses the same disk, its syncs have to wait for them.
+const UNSYNCED_MAX: usize = 4 << 20;
+
+fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failure> {
+    match path.symlink_metadata() {
+        Ok(present) if !present.is_file() => return Err(Failure::Usage(format!("{} exists, and is not a regular file", shown(path)))),
+        Ok(_) if !force => return Err(exists(path)),
+        _ => {}
+    }
+    // Dropping it deletes the file.
+    let mut new = create(path).map_err(|error| cannot_write(path, error))?;
+    let mut unsynced = 0;
+    let summary = fetch(settings, |bytes, _| {
+        let file = new.as_file_mut();
+        unsynced += bytes.len();
+        let written = file.write_all(bytes).and_then(|()| match unsynced < UNSYNCED_MAX {
+            true => Ok(()),
+            false => file.sync_data().map(|()| unsynced = 0),
+        });
+        written.map_err(|error| cannot_write(path, error))
+    })?;
+    match keep(new, path, force) {
+        Ok(()) => Ok(summary),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists(path)),
+        Err(error) => Err(cannot_write(path, error)),
+    }
+}
+
+/// Reads a backup from the cluster, and passes the bytes of its file to `out`.
+fn fetch(settings: &Settings, mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>) -> Result<Summary, Failure> {
+    let mut clerk = clerk(settings)?;
+    let mut begin = |ask| calls::run(&mut clerk, ask, settings, |_| String::new());
+    let first = match begin(Ask::Backup { cursor: None }) {
+        // A backup must be possible before the nodes are upgraded.
+        Err(Failure::Clerk { error: ClerkError::Rejected { reason: RejectedReason::Version }, .. }) => begin(Ask::Scan(Range::default()))?,
+        answer => answer?,
+    };
+    let (interrupts, mut progress, mut done) = (Interrupts::catch()?, Progress::begin(), 0);
+    clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    let summary = encode(&mut clerk, first, settings, &interrupts, |bytes, total| {
+        done += bytes.len() as u64;
+        progress.show_bytes("saving", done, Some(total));
+        out(bytes, &interrupts)
+    });
+    progress.clear();
+    clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    summary
+}
+
+/// Encodes the first part and all others. `out` also gets the expected length of the file, or 0.
+fn encode(
+    clerk: &mut Driver,
+    first: Answer,
+    settings: &Settings,
+    interrupts: &Interrupts,
+    mut out: impl FnMut(&[u8], u64) -> Result<(), Failure>,
+) -> Result<Summary, Failure> {
+    let unusable = |error| Failure::Local(anyhow::Error::new(error).context("cannot use the backup that the node sends"));
+    let is_whole = matches!(first, Answer::Backup { .. });
+    let (mut part, mut next) = part_of(first);
+    let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(TIME_MS_MAX);
+    let cluster_id = clerk.cluster_id().expect("a server has answered");
+    let (mut writer, mut bytes) = (Writer::new(cluster_id, part.position, now_ms, is_whole.then_some(part.time_ms)), Vec::new());
+    loop {
+        writer.push(&part.records, &mut bytes).map_err(unusable)?;
+        let Some(ask) = next else { break };
+        out(&bytes, part.total_len)?;
+        bytes.clear();
+        let call = clerk.submit(ask, settings.timeout);
+        (part, next) = loop {
+            let finished = clerk.turn(settings.timeout).map_err(plainly)?;
+            if interrupts.came() {
+                clerk.give_up(call);
+                return Err(Failure::Stopped(interrupts.last()));
+            }
+            if let Some((_, answer)) = finished.into_iter().find(|(number, _)| *number == call) {
+                break part_of(answer.map_err(plainly)?);
+            }
+        };
+    }
+    let summary = writer.finish(&mut bytes).map_err(unusable)?;
+    out(&bytes, part.total_len)?;
+    Ok(summary)
+}
+
+/// The records in an answer, and the call for the next ones.
+fn part_of(answer: Answer) -> (BackupPart, Option<Ask>) {
+    match answer {
+        Answer::Backup { part, next } => (part, next.map(|cursor| Ask::Backup { cursor: Some(cursor) })),
+        Answer::Page { page, next } => {
+            let mut part = BackupPart { position: page.position, time_ms: 0, total_len: 0, last: page.last, records: Vec::new() };
+            for Item { key, value, version, modified, .. } in &page.items {
+                KeyImage { version: *version, modified: *modified, key, value }.encode(None, &mut part.records);
+            }
+            (part, next.map(|cursor| Ask::ScanNext { cursor }))
+        }
+        _ => unreachable!("the core answers what was asked"),
+    }
+}
+
+/// A new file beside `path`, for this user only.
+fn create(path: &Path) -> io::Result<NamedTempFile> {
+    let name = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
+    let mut prefix = name.to_owned();
+    prefix.push(".");
+    tempfile::Builder::new().prefix(&prefix).suffix(".unfinished").tempfile_in(parent(path))
+}
+
+/// Gives the file its name, once its content is on disk.
+fn keep(new: NamedTempFile, path: &Path, force: bool) -> io::Result<()> {
+    new.as_file().sync_all()?;
+    if force {
+        new.persist(path)?
+    } else {
+        new.persist_noclobber(path)?
+    };
+    File::open(parent(path))?.sync_all()
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn exists(path: &Path) -> Failure {
+    Failure::Usage(format!("{} exists already: choose another name, or replace it with --force", shown(path)))
+}
+
+fn cannot_write(path: &Path, error: io::Error) -> Failure {
+    Failure::Local(anyhow::Error::new(error).context(format!("cannot write {}", shown(path))))
+}
+
+pub(crate) fn shown(path: &Path) -> String {
+    if path == "-" { "standard input".to_owned() } else { escape(path.as_os_str().as_bytes()) }
+}

@@ -1,0 +1,145 @@
+//! `lease`: grants, renews, ends and lists leases. Keys with a lease are deleted when it ends.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clerk::{Answer, Ask, ClerkError, KeepAlive, WriteOutcome, since_boot};
+use serde::Serialize;
+use text::table;
+use wire::{LeaseId, LeaseOp, LeaseStatus, Op};
+
+use crate::calls;
+use crate::calls::interrupts::Interrupts;
+use crate::cli::settings::{Settings, clerk};
+use crate::cli::{LeaseCommand, Mode, one_word};
+use crate::failure::{Failure, plainly};
+use crate::output::holder::Holder;
+use crate::output::{
+    document, say, {self},
+};
+
+const COLUMNS: [&str; 7] = ["LEASE", "TIME", "LEFT", "KEYS", "USER", "HOST", "SINCE"];
+
+pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Failure> {
+    match command {
+        LeaseCommand::Grant { ttl } => {
+            let op = LeaseOp::Grant { ttl_ms: ms(ttl) };
+            let written = calls::settle(settings, Op::Lease(op), "lease grant", &one_word(ttl))?;
+            let lease = written.position.0;
+            say(|out| match settings.mode {
+                Mode::Json | Mode::Jsonl => document(out, &Granted { lease, position: lease }),
+                _ => writeln!(out, "{lease}"),
+            })
+        }
+        LeaseCommand::Keep { lease, every: None } => change(lease, LeaseOp::Keep { lease }, "lease keep", settings),
+        LeaseCommand::Keep { lease, every: Some(every) } => keep(lease, every, settings),
+        LeaseCommand::Revoke { lease } => change(lease, LeaseOp::Revoke { lease }, "lease revoke", settings),
+        LeaseCommand::List => list(settings),
+    }
+}
+
+fn change(lease: LeaseId, op: LeaseOp, name: &str, settings: &Settings) -> Result<(), Failure> {
+    let written = calls::settle(settings, Op::Lease(op), name, &lease.to_string())?;
+    if written.outcome == WriteOutcome::LeaseNotFound {
+        return Err(not_found(lease));
+    }
+    say(|out| output::written(out, settings.mode, &written))
+}
+
+pub(crate) fn not_found(lease: LeaseId) -> Failure {
+    Failure::No(format!("no such lease, or it has ended: {lease}"))
+}
+
+/// Renews the lease until Ctrl-C, or until it may have ended. A renewal that fails is repeated as long as the lease is certainly alive.
+fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Failure> {
+    if settings.resume.is_some() {
+        return Err(Failure::Usage("--resume settles a single renewal: leave --every out".to_owned()));
+    }
+    let mut clerk = clerk(settings)?;
+    let asked = since_boot();
+    let Answer::Leases { leases, .. } = calls::run(&mut clerk, Ask::Leases { after: lease.0.get() - 1 }, settings, |_| String::new())?
+    else {
+        unreachable!("a request for leases is answered by leases")
+    };
+    let status = leases.first().filter(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
+    let mut kept = KeepAlive::existing(status, asked, every);
+    if every >= kept.ttl() {
+        let ttl = one_word(kept.ttl());
+        return Err(Failure::Usage(format!(
+            "--every: the lease lasts {ttl}, so it must be renewed more often: a third of that is a good choice"
+        )));
+    }
+    let interrupts = Interrupts::catch()?;
+    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
+    // The first error since the last renewal.
+    let mut failure = None;
+    let ended = loop {
+        let expires = kept.expires();
+        match clerk.keep_alive(&mut kept, Duration::MAX) {
+            Err(ClerkError::LeaseNotFound) => break not_found(lease),
+            Err(error) if kept.has_ended() => break plainly(error),
+            Err(error) if failure.is_none() => eprintln!("{}\ntrying again", failure.insert(plainly(error)).text()),
+            Ok(()) if expires < kept.expires() => failure = None,
+            _ => {}
+        }
+        if interrupts.came() {
+            break Failure::Stopped(interrupts.last());
+        }
+        if kept.has_ended() {
+            break failure.unwrap_or_else(|| Failure::No(format!("the lease {lease} was not renewed in time, and may have ended")));
+        }
+    };
+    clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
+    Err(ended)
+}
+
+fn list(settings: &Settings) -> Result<(), Failure> {
+    if settings.resume.is_some() {
+        return Err(Failure::Usage("--resume is not an option of lease list, which writes nothing".to_owned()));
+    }
+    let leases = clerk(settings)?.leases().map_err(plainly)?;
+    let shown: Vec<Listed> = leases.iter().map(Listed::new).collect();
+    say(|out| match settings.mode {
+        Mode::Json => document(out, &shown),
+        Mode::Jsonl => shown.iter().try_for_each(|lease| document(out, lease)),
+        mode => {
+            let time = |ms: u64| one_word(Duration::from_millis(ms));
+            let rows = shown.iter().map(|lease| {
+                let [user, host, since] = lease.holder.cells();
+                [lease.lease.to_string(), time(lease.ttl_ms), time(lease.remaining_ms), lease.keys.to_string(), user, host, since]
+            });
+            if mode == Mode::Table {
+                let rows: Vec<[String; 7]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
+                return write!(out, "{}", table(&rows));
+            }
+            rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
+        }
+    })
+}
+
+#[derive(Serialize)]
+struct Granted {
+    lease: u64,
+    position: u64,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    lease: u64,
+    ttl_ms: u64,
+    remaining_ms: u64,
+    keys: u64,
+    #[serde(flatten)]
+    holder: Holder,
+}
+
+impl Listed {
+    fn new(status: &clerk::Listed<LeaseStatus>) -> Listed {
+        let LeaseStatus { lease, ttl_ms, remaining_ms, key_count } = status.item;
+        Listed { lease: lease.0.get(), ttl_ms, remaining_ms, keys: key_count, holder: Holder::of(status) }
+    }
+}
+
+fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,52 @@
+//! `cluster level` and `cluster pin-level`: show the level of the cluster, and keep it from rising.
+
+use std::io::Write;
+
+use clerk::{Answer, Ask, Overview};
+use serde::Serialize;
+
+use crate::calls;
+use crate::cli::settings::{Settings, clerk};
+use crate::cli::{ClusterCommand, Mode, Pin};
+use crate::failure::{Failure, plainly};
+use crate::output::{document, say};
+
+#[derive(Serialize)]
+struct Level {
+    level: u16,
+    /// The version that introduced it.
+    since: String,
+    pinned: Option<u16>,
+    /// The highest level that all members that answer support.
+    supported: u16,
+}
+
+pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), Failure> {
+    let mut clerk = clerk(settings)?;
+    if let ClusterCommand::PinLevel { level } = command {
+        let level = if let Pin::At(level) = level { Some(*level) } else { None };
+        match calls::run(&mut clerk, Ask::PinLevel { level }, settings, |_| String::new())? {
+            Answer::Changed { .. } => {}
+            _ => unreachable!("the core answers what was asked"),
+        }
+    }
+    let overview = clerk.overview().map_err(plainly)?;
+    let found = level_of(&overview).ok_or_else(|| calls::unreachable(settings, &overview))?;
+    say(|out| match settings.mode {
+        Mode::Json | Mode::Jsonl => document(out, &found),
+        _ => {
+            let Level { level, since, pinned, supported } = &found;
+            let pinned = pinned.map_or("not pinned".to_owned(), |pinned| format!("pinned at {pinned}"));
+            writeln!(out, "level {level} (needs version {since} or later), {pinned}; all members that answer support level {supported}")
+        }
+    })
+}
+
+/// The level according to the node with the newest state.
+fn level_of(overview: &Overview) -> Option<Level> {
+    let statuses = || overview.rows.iter().filter_map(|row| row.status());
+    let newest = statuses().max_by_key(|status| status.applied_index)?;
+    let supported = statuses().map(|status| status.level_max).min()?;
+    let cluster = &newest.level;
+    Some(Level { level: cluster.level, since: cluster.version.clone(), pinned: cluster.pinned, supported })
+}

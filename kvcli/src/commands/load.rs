@@ -1,0 +1,314 @@
+//! `kvcli load`: makes many writes in one session, 64 at a time, and reports exactly which are done.
+
+mod args; // its options
+mod converted; // other formats as lines
+mod exports; // the JSON documents of etcd and Consul
+mod format; // recognises the format
+mod redis; // the strings that redis-cli prints
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+
+use anyhow::Context;
+use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Token};
+use nix::sys::signal::Signal;
+use text::Progress;
+use wire::limits::SESSION_WINDOW;
+
+pub(crate) use self::args::LoadArgs;
+use crate::calls;
+use crate::calls::interrupts::Interrupts;
+use crate::cli::settings::{Settings, clerk, finish_line};
+use crate::commands::backups;
+use crate::failure::{Failure, Unsettled, plainly};
+use crate::input::byte_order_mark;
+use crate::input::line_reader::{Line, LineReader, ReaderMessage};
+use crate::input::lines::Pair;
+use crate::output::escape::escape;
+use crate::output::{
+    say, {self},
+};
+
+/// Lines in flight: the window of a session.
+const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;
+
+pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> {
+    let mut progress = Progress::begin();
+    let (input, options) = (backups::open(args.path())?, args.clone());
+    let interrupts = Interrupts::catch()?; // block the signals before starting another thread
+    let reader =
+        LineReader::new(move || format::open(input, &options), args.from_line).context("cannot begin to read").map_err(Failure::Local)?;
+    let mut clerk = clerk(settings)?;
+    clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    clerk.watch_descriptor(&*reader.bell).map_err(plainly)?;
+    clerk.hold_session();
+    let fence = settings.resume.map(|token| Fence { token, first: None });
+    let outcomes = LineOutcomes::new(args.from_line);
+    let mut load = Load {
+        clerk: &mut clerk,
+        reader,
+        settings,
+        prefix: args.prefix(),
+        expiring: 0,
+        queue: VecDeque::new(),
+        outcomes,
+        fence,
+        end: None,
+    };
+    let interrupted = load.run(&interrupts, &mut progress);
+    progress.clear();
+    if load.expiring > 0 {
+        let warning = "each gets a new lease of its own, which its old holder does not renew";
+        output::warn(settings.mode, &format!("{} keys had a lease: {warning}", load.expiring));
+    }
+    load.clerk.unwatch_descriptor(&*load.reader.bell).map_err(plainly)?;
+    load.clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    let left = load.clerk.leave_session(load.outcomes.next_digest());
+    let unsettled = load.fence.map(|fence| fence.token).or(left);
+    let outcomes = load.outcomes;
+    let (done, lines, position) = (outcomes.done(), outcomes.acknowledged, outcomes.position);
+    let why = match interrupted {
+        Err(failure) => Some(failure),
+        Ok(true) => {
+            let (signal, error) = (interrupts.last(), ClerkError::NotDone { endpoints: Vec::new() });
+            Some(outcomes.failure(settings, Some(signal)).unwrap_or(Failure::Interrupted { signal, error, finish: None }))
+        }
+        Ok(false) => outcomes.failure(settings, None).or(load.end.and_then(Result::err)),
+    };
+    match why {
+        Some(why @ Failure::OtherInput(_)) => Err(why), // no line of this input was loaded
+        Some(why) => {
+            let unsettled = unsettled.map(|token| {
+                let line = finish_line(settings, &token, &format!("load {}--from-line {}", args.repeat_input(), done + 1));
+                Unsettled { token: Box::new(token), line, reads_stdin: args.reads_stdin() }
+            });
+            Err(Failure::Lines { done, unsettled, why: Box::new(why) })
+        }
+        None => {
+            if lines == 0 && args.from_line == 1 && !args.prefix().is_empty() {
+                output::warn(settings.mode, &format!("no key of the input begins with {}", escape(args.prefix())));
+            }
+            say(|out| output::loaded(out, settings.mode, lines, position))?;
+            Ok(output::summary(&mut io::stderr(), settings.mode, &output::rate(lines, progress.elapsed()))?)
+        }
+    }
+}
+
+struct Load<'a> {
+    clerk: &'a mut Driver,
+    reader: LineReader,
+    settings: &'a Settings,
+    /// Other keys are skipped.
+    prefix: &'a [u8],
+    /// Keys that were sent with a lease.
+    expiring: u64,
+    /// Lines that were read and not sent.
+    queue: VecDeque<Line>,
+    outcomes: LineOutcomes,
+    /// The first write after an earlier load that has left lines with an unknown outcome.
+    fence: Option<Fence>,
+    /// No more lines will be sent: the input has ended, or the next line is invalid.
+    end: Option<Result<(), Failure>>,
+}
+
+/// Writes of an earlier load may still be on their way, and could overwrite a later line with the same key. So the first line is sent with that
+/// load's token: once it has taken effect, the old writes are refused. (Those that took effect before do no harm: their lines were not acknowledged,
+/// so all of them are written again.) The other lines have a new session and wait for this one. So the same token can be used any number of times,
+/// since it only ever stands for this one write.
+struct Fence {
+    token: Token,
+    /// The first line, in flight.
+    first: Option<(CallNumber, Pair)>,
+}
+
+impl Load<'_> {
+    /// Runs until every sent line is settled and no more are to be sent. Returns whether a signal has ended it.
+    fn run(&mut self, interrupts: &Interrupts, progress: &mut Progress) -> Result<bool, Failure> {
+        let mut interrupted = false;
+        loop {
+            // After an error no more lines are sent, but those in flight are awaited.
+            if !interrupted && self.outcomes.failed.is_empty() {
+                self.send();
+            }
+            let no_more = interrupted || !self.outcomes.failed.is_empty() || (self.end.is_some() && self.queue.is_empty());
+            if self.outcomes.in_flight.is_empty() && no_more {
+                return Ok(interrupted);
+            }
+            for (call, outcome) in self.clerk.turn(progress.wait()).map_err(plainly)? {
+                self.settle(call, outcome);
+            }
+            if interrupts.came() {
+                interrupted = true;
+                self.outcomes.in_flight.keys().for_each(|call| self.clerk.give_up(*call));
+            }
+            progress.show(|time| output::rate(self.outcomes.acknowledged, time));
+        }
+    }
+
+    /// Sends as many lines as the window allows. A line waits while one with the same key is in flight, and so do all lines after it.
+    fn send(&mut self) {
+        while (self.outcomes.in_flight.len() as u64) < IN_FLIGHT_MAX && self.fence.as_ref().is_none_or(|fence| fence.first.is_none()) {
+            let Some(line) = self.queue.pop_front() else {
+                if self.end.is_some() || !self.fetch() {
+                    return;
+                }
+                continue;
+            };
+            match line.pair {
+                Err(why) => {
+                    self.queue.clear();
+                    self.end = Some(Err(Failure::Usage(format!("line {}: {why}", line.number))));
+                }
+                Ok(pair) if !pair.key.starts_with(self.prefix) => self.outcomes.last = line.number,
+                Ok(pair) if self.outcomes.busy.contains(&pair.key) => {
+                    self.queue.push_front(Line { number: line.number, pair: Ok(pair) });
+                    return;
+                }
+                Ok(pair) => self.begin(line.number, pair),
+            }
+        }
+    }
+
+    fn begin(&mut self, number: u64, pair: Pair) {
+        let first = self.fence.is_some().then(|| pair.clone());
+        let ask = Ask::from(pair.put(&self.settings.namespace.key(&pair.key)));
+        let digest = Token::digest_of(&ask).unwrap_or_default();
+        let call = match &mut self.fence {
+            None => self.clerk.submit(ask, self.settings.timeout),
+            Some(fence) if fence.token.is_of(&ask) => {
+                let call = self.clerk.submit_resumed(fence.token, ask, self.settings.timeout);
+                fence.first = first.map(|pair| (call, pair));
+                call
+            }
+            Some(_) => {
+                self.queue.clear();
+                self.end = Some(Err(Failure::OtherInput(number)));
+                return;
+            }
+        };
+        self.expiring += u64::from(pair.remaining_ms.is_some());
+        self.outcomes.begin(call, Sent { number, key: pair.key, digest });
+    }
+
+    fn settle(&mut self, call: CallNumber, outcome: Result<Answer, ClerkError>) {
+        let is_first = |fence: &mut Fence| fence.first.as_ref().is_some_and(|(first, _)| *first == call);
+        let Some(fence) = self.fence.take_if(is_first) else { return self.outcomes.settle(call, outcome) };
+        match (&outcome, fence.first) {
+            (Ok(_), _) => self.outcomes.settle(call, outcome),
+            // The cluster has forgotten that load's session, so none of its writes can take effect any more, this line included.
+            (Err(ClerkError::Unknown { resume: None, .. }), Some((_, pair))) => {
+                let number = self.outcomes.first;
+                self.outcomes = LineOutcomes::new(number);
+                self.queue.push_front(Line { number, pair: Ok(pair) });
+            }
+            (Err(_), _) => {
+                self.outcomes.settle(call, outcome);
+                self.fence = Some(Fence { token: fence.token, first: None });
+            }
+        }
+    }
+
+    /// Takes lines from the reader. Returns whether there were any.
+    fn fetch(&mut self) -> bool {
+        match self.reader.next() {
+            None => return false,
+            Some(ReaderMessage::Lines(lines)) => self.queue.extend(lines),
+            Some(ReaderMessage::Warning(warning)) => output::warn(self.settings.mode, &warning),
+            Some(ReaderMessage::SkippedMark) => {
+                let _ = output::summary(&mut io::stderr(), self.settings.mode, byte_order_mark::SKIPPED); // ignore errors of stderr
+            }
+            Some(ReaderMessage::Failed(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                self.end = Some(Err(Failure::Usage(error.to_string())));
+            }
+            Some(ReaderMessage::Failed(error)) => {
+                self.end = Some(Err(Failure::Local(anyhow::Error::new(error).context("cannot read the rest of the input"))));
+            }
+            Some(ReaderMessage::End(lines)) => {
+                let first = self.outcomes.first;
+                self.end = Some(match lines + 1 < first {
+                    true => Err(Failure::Usage(format!("--from-line {first}: there are only {lines} lines"))),
+                    false => Ok(()),
+                });
+            }
+        }
+        true
+    }
+}
+
+#[derive(Debug)]
+struct Sent {
+    number: u64,
+    key: Vec<u8>,
+    /// The checksum of the write.
+    digest: u32,
+}
+
+/// The outcome of each line.
+#[derive(Debug)]
+struct LineOutcomes {
+    first: u64,
+    /// The last line that was sent or skipped.
+    last: u64,
+    in_flight: BTreeMap<CallNumber, Sent>,
+    /// The keys of lines in flight.
+    busy: BTreeSet<Vec<u8>>,
+    acknowledged: u64,
+    position: Option<u64>,
+    failed: BTreeMap<u64, (Sent, ClerkError)>,
+}
+
+impl LineOutcomes {
+    fn new(first: u64) -> LineOutcomes {
+        let (in_flight, busy, failed) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        LineOutcomes { first, last: first - 1, in_flight, busy, acknowledged: 0, position: None, failed }
+    }
+
+    fn begin(&mut self, call: CallNumber, sent: Sent) {
+        self.last = sent.number;
+        self.busy.insert(sent.key.clone());
+        self.in_flight.insert(call, sent);
+    }
+
+    fn settle(&mut self, call: CallNumber, outcome: Result<Answer, ClerkError>) {
+        let Some(sent) = self.in_flight.remove(&call) else { return };
+        self.busy.remove(&sent.key);
+        match outcome {
+            Ok(Answer::Written(written)) => {
+                self.acknowledged += 1;
+                self.position = self.position.max(Some(written.position.0));
+            }
+            Ok(_) => unreachable!("a write is answered by what it did"),
+            Err(error) => drop(self.failed.insert(sent.number, (sent, error))),
+        }
+    }
+
+    /// All lines up to this one are acknowledged or were skipped.
+    fn done(&self) -> u64 {
+        self.next().map_or(self.last, |sent| sent.number - 1)
+    }
+
+    /// The first line that was sent and is not acknowledged.
+    fn next(&self) -> Option<&Sent> {
+        self.in_flight.values().chain(self.failed.values().map(|(sent, _)| sent)).min_by_key(|sent| sent.number)
+    }
+
+    fn next_digest(&self) -> u32 {
+        self.next().map_or(0, |sent| sent.digest)
+    }
+
+    /// The error of the load: that of a line with an unknown outcome if there is one, otherwise the first.
+    fn failure(self, settings: &Settings, interrupted: Option<Signal>) -> Option<Failure> {
+        let unknown = |error: &ClerkError| matches!(error, ClerkError::Unknown { .. });
+        let count = self.failed.values().filter(|(_, error)| unknown(error)).count();
+        let (number, (Sent { key, .. }, error)) = self.failed.into_iter().min_by_key(|(number, (_, error))| (!unknown(error), *number))?;
+        if let Some(signal) = interrupted {
+            return Some(Failure::Interrupted { signal, error, finish: None });
+        }
+        let line = match count {
+            0 | 1 => format!("line {number}, key {}", escape(&key)),
+            _ => format!("line {number}, key {}, and {} more of unknown outcome", escape(&key), count - 1),
+        };
+        let hint = calls::hint(&error, settings).map_or(line.clone(), |hint| format!("{line}\n{hint}"));
+        Some(Failure::Clerk { error, finish: None, hint: Some(hint) })
+    }
+}

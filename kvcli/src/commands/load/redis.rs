@@ -1,0 +1,75 @@
+//! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are not printable have escapes as in C.
+
+use std::io::{
+    BufRead, Bytes, ErrorKind, {self},
+};
+
+use crate::input::line_reader::UNTERMINATED;
+
+/// The strings of a list, one after the other. An error of the kind `InvalidData` means that the input is not such a list.
+pub(super) struct Strings<R> {
+    input: Bytes<R>,
+    /// Counts them, to name the one with an error.
+    count: u64,
+}
+
+impl<R: BufRead> Strings<R> {
+    pub(super) fn new(input: R) -> Strings<R> {
+        Strings { input: input.bytes(), count: 0 }
+    }
+
+    fn invalid<T>(&self, why: &str) -> io::Result<T> {
+        Err(io::Error::new(ErrorKind::InvalidData, format!("not what `redis-cli --csv` prints: string {} {why}", self.count)))
+    }
+
+    /// The next byte, which must exist.
+    fn byte(&mut self) -> io::Result<u8> {
+        self.input.next().unwrap_or_else(|| self.invalid("does not end"))
+    }
+
+    /// The rest of a string, after its first quote.
+    fn rest(&mut self) -> io::Result<Vec<u8>> {
+        let mut string = Vec::new();
+        loop {
+            string.push(match self.byte()? {
+                b'"' => return Ok(string),
+                b'\\' => match self.byte()? {
+                    byte @ (b'\\' | b'"') => byte,
+                    b'n' => b'\n',
+                    b'r' => b'\r',
+                    b't' => b'\t',
+                    b'a' => 7,
+                    b'b' => 8,
+                    b'x' => 16 * self.digit()? + self.digit()?,
+                    _ => return self.invalid("has an unknown escape"),
+                },
+                byte => byte,
+            });
+        }
+    }
+
+    fn digit(&mut self) -> io::Result<u8> {
+        match char::from(self.byte()?).to_digit(16).map(u8::try_from) {
+            Some(Ok(digit)) => Ok(digit),
+            _ => self.invalid("has an escape without two digits"),
+        }
+    }
+}
+
+impl<R: BufRead> Iterator for Strings<R> {
+    type Item = io::Result<Vec<u8>>;
+
+    fn next(&mut self) -> Option<io::Result<Vec<u8>>> {
+        let mut is_terminated = self.count == 0;
+        let mut bytes = self.input.by_ref().inspect(|byte| is_terminated = matches!(byte, Ok(b'\n')));
+        let Some(first) = bytes.find(|byte| !matches!(byte, Ok(b',' | b'\r' | b'\n'))) else {
+            return (!is_terminated).then(|| self.invalid(&format!("is the last, and {UNTERMINATED}")));
+        };
+        self.count += 1;
+        Some(match first {
+            Ok(b'"') => self.rest(),
+            Ok(_) => self.invalid("has no quotes; keys of other types have no single value"),
+            Err(error) => Err(error),
+        })
+    }
+}

@@ -1,0 +1,286 @@
+//! `lock`: runs a command, or just waits, while it holds a lock.
+
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::time::{Duration, Instant};
+
+use clerk::{ClerkError, Driver, KeepAlive, LockClaim};
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use serde::Serialize;
+use text::table;
+
+use crate::calls::interrupts::{Interrupts, ending_signals};
+use crate::cli::settings::{Settings, clerk};
+use crate::cli::{LockArgs, Mode, one_word};
+use crate::failure::{Failure, plainly};
+use crate::output::escape::escape;
+use crate::output::{
+    document, holder, json, say, {self},
+};
+use crate::supervisor::{Order, Supervised, caught_signals};
+
+const COLUMNS: [&str; 9] = ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
+
+/// The fractions of a lock's TTL that are left when its command gets SIGTERM, and then SIGKILL, because the lock cannot be renewed.
+const TERM_LEFT: f64 = 0.4;
+const KILL_LEFT: f64 = 0.1;
+
+pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
+    let mut clerk = clerk(settings)?;
+    let name = args.name.as_deref().unwrap_or_default().as_bytes();
+    if args.list {
+        return list(&mut clerk, name, settings);
+    }
+    if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
+        // Perhaps a variable is empty. Without the two dashes it would hold the lock until Ctrl-C.
+        return Err(Failure::Usage("there is no command after --".to_owned()));
+    }
+    let name = settings.namespace.stored_key(name).map_err(|reason| plainly(ClerkError::Rejected { reason }))?;
+    // Under `nohup` it is meant to outlive its parent.
+    let parent = Some(Pid::parent()).filter(|_| args.command.is_empty() && ending_signals().contains(&Signal::SIGHUP));
+    let (until, mut lock) = (args.wait.and_then(|wait| Instant::now().checked_add(wait)), KeepAlive::lock(&name, args.shared, args.ttl));
+    clerk.keep_alive(&mut lock, Duration::MAX).map_err(plainly)?;
+    let signals = Interrupts::of(&caught_signals())?;
+    clerk.watch_descriptor(signals.descriptor()).map_err(plainly)?;
+    let result = Holder { clerk: &mut clerk, lock, args, settings, signals: &signals, parent }.run(&name, until);
+    clerk.unwatch_descriptor(signals.descriptor()).map_err(plainly)?;
+    result
+}
+
+struct Holder<'a> {
+    clerk: &'a mut Driver,
+    lock: KeepAlive,
+    args: &'a LockArgs,
+    settings: &'a Settings,
+    signals: &'a Interrupts,
+    /// Without a command: the process for which the lock is held.
+    parent: Option<Pid>,
+}
+
+impl Holder<'_> {
+    /// Waits for the lock, runs the command or waits for a signal, and releases the lock.
+    fn run(&mut self, name: &[u8], until: Option<Instant>) -> Result<(), Failure> {
+        let held = match self.acquire(until) {
+            Ok(true) if !self.args.command.is_empty() => return self.run_command(),
+            Ok(true) => self.hold(),
+            Ok(false) => {
+                return Err(match self.clerk.release(&self.lock) {
+                    Ok(()) | Err(ClerkError::LockLost) => taken(self.clerk, name, self.args),
+                    Err(ClerkError::Unknown { endpoints, .. }) => plainly(ClerkError::NotDone { endpoints }), // the claim expires
+                    Err(error) => plainly(error),
+                });
+            }
+            Err(failure) => Err(failure),
+        };
+        let _ = self.clerk.release(&self.lock); // without an answer the claim expires
+        held
+    }
+
+    /// Returns whether the lock is held, with enough time left to start a command.
+    fn acquire(&mut self, until: Option<Instant>) -> Result<bool, Failure> {
+        while !self.lock.is_held() || self.lock.remaining() < self.lock.ttl() / 2 {
+            self.check()?;
+            let left =
+                until.filter(|_| !self.lock.is_held()).map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+            if left.is_zero() {
+                return Ok(false);
+            }
+            let kept = self.clerk.keep_alive(&mut self.lock, left);
+            if self.lock.has_ended() {
+                return Err(match kept {
+                    Ok(()) | Err(ClerkError::Unknown { .. }) => lost(self.args),
+                    Err(error) => plainly(error),
+                });
+            }
+        }
+        Ok(true)
+    }
+
+    /// Fails if the lock is no longer wanted.
+    fn check(&self) -> Result<(), Failure> {
+        if let Some(signal) = self.next_signal() {
+            return Err(Failure::Stopped(signal));
+        }
+        match self.parent.filter(|parent| *parent != Pid::parent()) {
+            Some(parent) => {
+                Err(Failure::No(format!("the parent process {parent} has ended, so the lock is released. To keep it, use nohup")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn next_signal(&self) -> Option<Signal> {
+        std::iter::from_fn(|| self.signals.signal()).find(|signal| *signal != Signal::SIGCHLD)
+    }
+
+    /// Prints the token, and holds the lock as long as it is wanted.
+    fn hold(&mut self) -> Result<(), Failure> {
+        let token = self.lock.token().0;
+        say(|out| match self.settings.mode {
+            Mode::Json | Mode::Jsonl => document(out, &Held { token }),
+            _ => writeln!(out, "{token}"),
+        })?;
+        let mut warned = None;
+        while self.lock.is_held() {
+            self.check()?;
+            self.renew(&mut warned);
+        }
+        Err(lost(self.args))
+    }
+
+    /// Reports only the first failure after each renewal. `warned` is the expiry at the time of the last report.
+    fn renew(&mut self, warned: &mut Option<Duration>) {
+        if let Err(error) = self.clerk.keep_alive(&mut self.lock, Duration::MAX)
+            && warned.replace(self.lock.expires()) != Some(self.lock.expires())
+        {
+            output::warn(self.settings.mode, &format!("cannot renew the lock: {}", escape(error.to_string().as_bytes())));
+        }
+    }
+
+    fn deadlines(&self) -> Order {
+        let [stop, kill] = [TERM_LEFT, KILL_LEFT].map(|part| self.lock.expires().saturating_sub(self.lock.ttl().mul_f64(part)));
+        Order::Deadlines { stop, kill }
+    }
+
+    /// Releases the lock only when all processes of the command are known to have ended. Otherwise it expires.
+    fn run_command(&mut self) -> Result<(), Failure> {
+        let mut command = Supervised::start(&self.args.command, &[Order::Grace(self.args.grace), self.deadlines()], |command| {
+            command.env("KV_LOCK_TOKEN", self.lock.token().0.to_string());
+            Ok(())
+        })?;
+        let mut warned = None;
+        let report = loop {
+            while self.next_signal().is_some() {
+                command.pass_on(self.signals, false);
+            }
+            if let Some(report) = command.ended()? {
+                break report;
+            }
+            self.renew(&mut warned);
+            command.order(self.deadlines());
+        };
+        let warn = |warning: &str| output::warn(self.settings.mode, warning);
+        if let Some(error) = &report.error {
+            warn(&format!("cannot run {}: {error}", escape(self.args.command[0].as_bytes())));
+        }
+        let left = self.lock.remaining();
+        let is_lost = match self.clerk.release(&self.lock) {
+            Ok(()) => false,
+            Err(ClerkError::LockLost) => true,
+            Err(_) if left.is_zero() => true,
+            Err(_) => {
+                warn(&format!("the lock could not be released: it expires within {}", shown_time(left)));
+                false
+            }
+        };
+        while self.next_signal().is_some() {} // they were meant for the command
+        match report.code {
+            0 if is_lost || report.is_late => return Err(lost(self.args)), // it may not have finished its work
+            0 => return Ok(()),
+            _ if report.is_late => warn("the lock could not be renewed in time, so the command was stopped"),
+            _ if is_lost => warn("the lock was lost while the command ran"),
+            _ => {}
+        }
+        Err(Failure::Exited(report.code))
+    }
+}
+
+fn lost(args: &LockArgs) -> Failure {
+    Failure::No(format!("the lock {} was lost: it could not be renewed in time, or was released", shown(args.name.as_ref())))
+}
+
+fn taken(clerk: &mut Driver, name: &[u8], args: &LockArgs) -> Failure {
+    let claims = clerk.locks(name).unwrap_or_default();
+    let holders = claims.iter().filter(|claim| claim.held && claim.name == name);
+    let holders: Vec<String> =
+        holders.map(|claim| format!("token {}, {} left{}", claim.token.0, left(claim), holder::Holder::of(claim).in_words())).collect();
+    let holders = if holders.is_empty() { String::new() } else { format!(": {}", holders.join("; ")) };
+    Failure::No(format!("the lock {} is held by others{holders}", shown(args.name.as_ref())))
+}
+
+fn shown(name: Option<&OsString>) -> String {
+    name.map_or(String::new(), |name| escape(name.as_bytes()))
+}
+
+fn left(claim: &LockClaim) -> String {
+    shown_time(Duration::from_millis(claim.lease.remaining_ms))
+}
+
+fn shown_time(time: Duration) -> String {
+    one_word(Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
+}
+
+fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
+    let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(plainly)?;
+    claims.iter_mut().for_each(|claim| drop(claim.item.name.drain(..settings.namespace.prefix().len())));
+    let shown: Vec<Listed<'_>> = claims.iter().map(Listed::new).collect();
+    say(|out| match settings.mode {
+        Mode::Json => document(out, &shown),
+        Mode::Jsonl => shown.iter().try_for_each(|claim| document(out, claim)),
+        mode => {
+            let rows = claims.iter().map(|claim| {
+                let state = match (claim.cache, claim.held) {
+                    (true, _) => "cached",
+                    (_, true) => "held",
+                    (_, false) => "waiting",
+                };
+                let kind = if claim.shared { "shared" } else { "exclusive" };
+                let [user, host, since] = holder::Holder::of(claim).cells();
+                [
+                    escape(&claim.name),
+                    claim.token.0.to_string(),
+                    state.into(),
+                    kind.into(),
+                    left(claim),
+                    claim.lease.lease.to_string(),
+                    user,
+                    host,
+                    since,
+                ]
+            });
+            if mode == Mode::Table {
+                let rows: Vec<[String; 9]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
+                return write!(out, "{}", table(&rows));
+            }
+            rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
+        }
+    })
+}
+
+#[derive(Serialize)]
+struct Held {
+    token: u64,
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    name: json::Pair<'a>,
+    token: u64,
+    held: bool,
+    shared: bool,
+    cache: bool,
+    remaining_ms: u64,
+    lease: u64,
+    #[serde(flatten)]
+    holder: holder::Holder,
+}
+
+impl Listed<'_> {
+    fn new(claim: &clerk::Listed<LockClaim>) -> Listed<'_> {
+        let LockClaim { name, token, shared, held, cache, lease } = &claim.item;
+        let name = json::Pair::new(name, None);
+        Listed {
+            name,
+            token: token.0,
+            held: *held,
+            shared: *shared,
+            cache: *cache,
+            remaining_ms: lease.remaining_ms,
+            lease: lease.lease.0.get(),
+            holder: holder::Holder::of(claim),
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! `user`: manages users, their tokens and their roles.
+
+mod args; // its options
+
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use anyhow::Context as _;
+use clerk::{AccessToken, Answer, Ask, ClerkError, WriteOutcome};
+use data_encoding::HEXLOWER;
+use serde::Serialize;
+use tempfile::NamedTempFile;
+use text::words::quote;
+use text::{table, text_or_base64};
+use wire::{Grant, Op, Role, User, UserError, UserOp};
+
+pub(crate) use self::args::UserArgs;
+use self::args::{RoleArgs, RoleName, UserCommand};
+use crate::calls;
+use crate::cli::Mode;
+use crate::cli::settings::{Settings, clerk};
+use crate::failure::{Failure, plainly};
+use crate::output::escape::escape;
+use crate::output::{document, say};
+
+const COLUMNS: [&str; 3] = ["USER", "TOKEN", "ROLES"];
+
+pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failure> {
+    match command {
+        UserCommand::List => show(&users(settings)?, settings),
+        UserCommand::Add { name } => change(UserOp::Add { name: &name }, "add", settings),
+        UserCommand::Whoami => whoami(settings),
+        UserCommand::Remove { name, revoke_leases: false } => change(UserOp::Remove { name: &name }, "remove", settings),
+        UserCommand::Remove { name, revoke_leases: true } => remove_with_leases(&name, settings),
+        UserCommand::RevokeTokens { name } => change(UserOp::RevokeTokens { name: &name }, "revoke-tokens", settings),
+        UserCommand::Grant(args) => {
+            change(UserOp::Grant { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "grant", settings)
+        }
+        UserCommand::Revoke(args) => {
+            change(UserOp::Revoke { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "revoke", settings)
+        }
+        UserCommand::Token { name, file, replace } => new_token(&name, file.as_deref(), replace, settings),
+    }
+}
+
+fn new_token(name: &str, file: Option<&Path>, replace: bool, settings: &Settings) -> Result<(), Failure> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| Failure::Local(anyhow::anyhow!("the system has no random bytes: {error}")))?;
+    let token = HEXLOWER.encode(&random);
+    let hash = AccessToken(token.clone()).hash();
+    // First the file: once the cluster has the new token, it must not be lost.
+    let write =
+        |path: &Path| write_beside(path, &token).with_context(|| format!("cannot write {}; the token is unchanged", path.display()));
+    let mut written = file.map(write).transpose().map_err(Failure::Local)?;
+    let set = || make(UserOp::SetToken { name, token: hash }, "token", settings);
+    let made = match (!replace).then(|| make(UserOp::AddToken { name, token: hash }, "token", settings)) {
+        Some(Err(Failure::Clerk { error: ClerkError::Rejected { reason: wire::RejectedReason::Level }, .. })) => {
+            if users(settings)?.iter().any(|user| user.name == name && !user.tokens.is_empty()) {
+                return Err(Failure::No("below level 4 a user has only one token: add --replace, or upgrade all members first".to_owned()));
+            }
+            set()
+        }
+        added => added.unwrap_or_else(set),
+    };
+    let is_unknown = matches!(
+        &made,
+        Err(Failure::Clerk { error: ClerkError::Unknown { .. }, .. } | Failure::Interrupted { error: ClerkError::Unknown { .. }, .. })
+    );
+    written.iter_mut().for_each(|written| written.disable_cleanup(made.is_ok() || is_unknown));
+    match &written {
+        Some(written) if is_unknown => {
+            let kept = written.path().display();
+            eprintln!("kvcli: the new token is kept in {kept}. See whether it is valid: kvcli --token-file {kept} user whoami");
+        }
+        None if is_unknown => say(|out| writeln!(out, "{token}"))?,
+        _ => {}
+    }
+    let position = made?;
+    if let Some((written, path)) = written.zip(file) {
+        let kept = format!("cannot replace {}; the new token is in {}", path.display(), written.path().display());
+        return written.persist(path).map(drop).context(kept).map_err(Failure::Local);
+    }
+    say(|out| match settings.mode {
+        Mode::Json | Mode::Jsonl => document(out, &Token { token, position }),
+        _ => writeln!(out, "{token}"),
+    })
+}
+
+fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
+    let exists = users(settings)?.iter().any(|user| user.name == name);
+    if exists {
+        change(UserOp::Remove { name }, "remove", settings)?;
+    }
+    let mut clerk = clerk(settings)?;
+    let leases: Vec<_> = clerk.leases().map_err(plainly)?.into_iter().filter(|lease| lease.user.as_deref() == Some(name)).collect();
+    if leases.is_empty() && !exists {
+        return Err(Failure::No(format!("no such user, and no lease of it: {}. kvcli lease list shows all", escape(name.as_bytes()))));
+    }
+    let again = |_: &clerk::Token| format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()));
+    leases.iter().try_for_each(|held| {
+        calls::run(&mut clerk, Op::Lease(wire::LeaseOp::Revoke { lease: held.lease }).into(), settings, again).map(drop)
+    })
+}
+
+fn whoami(settings: &Settings) -> Result<(), Failure> {
+    let mut clerk = clerk(settings)?;
+    match calls::run(&mut clerk, Ask::WhoAmI, settings, |_| String::new())? {
+        Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => say(|out| document(out, &Listed::new(&user))),
+        Answer::Caller { user: Some(user), .. } => show(&[user], settings),
+        Answer::Caller { enforced: false, .. } => {
+            Err(Failure::No("not a user. There is no admin yet, so every client may do everything".to_owned()))
+        }
+        _ => Err(Failure::No("not a user: set --token-file, or --tls with a certificate whose common name is that of a user".to_owned())),
+    }
+}
+
+/// A file that can replace `path` atomically: another program may read it.
+fn write_beside(path: &Path, secret: &str) -> std::io::Result<NamedTempFile> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut file = NamedTempFile::with_prefix_in("token.new.", dir)?; // only its owner can read it
+    writeln!(file, "{secret}")?;
+    file.as_file().sync_all()?;
+    Ok(file)
+}
+
+fn role(args: &RoleArgs) -> Role {
+    match args.role {
+        RoleName::Read => Role::Read,
+        RoleName::Write => Role::Write,
+        RoleName::Admin => Role::Admin,
+    }
+}
+
+fn prefix(args: &RoleArgs) -> Result<&[u8], Failure> {
+    match &args.prefix {
+        None if !args.all => Err(Failure::Usage("for which keys? Add a PREFIX, or --all".to_owned())),
+        prefix => Ok(prefix.as_deref().unwrap_or_default().as_bytes()),
+    }
+}
+
+fn change(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<(), Failure> {
+    let position = make(op, command, settings)?;
+    say(|out| match settings.mode {
+        Mode::Json | Mode::Jsonl => document(out, &Changed { position }),
+        _ => Ok(()),
+    })
+}
+
+/// Changes a user, and returns the position. A change can be repeated, so one of unknown outcome needs no token to settle it.
+fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failure> {
+    let name = op.name();
+    let what = match op {
+        UserOp::Grant { role, prefix, .. } | UserOp::Revoke { role, prefix, .. } => described(&Grant { role, prefix: prefix.to_vec() }),
+        _ => String::new(),
+    };
+    let mut clerk = clerk(settings)?;
+    let again = |_: &clerk::Token| format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()));
+    let Answer::Written(written) = calls::run(&mut clerk, Op::User(op).into(), settings, again)? else {
+        unreachable!("a write is answered by what it did")
+    };
+    let shown = escape(name.as_bytes());
+    let why = match written.outcome {
+        WriteOutcome::UserUnchanged(error) => error,
+        _ => return Ok(written.position.0),
+    };
+    Err(Failure::No(match why {
+        UserError::NotFound => format!("no such user: {shown}. kvcli user list shows all"),
+        UserError::Exists => format!("user {shown} already exists"),
+        UserError::NotGranted => format!("{shown} does not have this role: {what}"),
+        UserError::LastAdmin => format!("{shown} is the last admin of all keys. First make another one: kvcli user grant NAME admin --all"),
+        UserError::TooManyTokens => format!("{shown} has too many tokens. First end the older ones: kvcli user revoke-tokens {shown}"),
+        UserError::TooMany => "too many users and roles: remove some first".to_owned(),
+    }))
+}
+
+fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
+    let mut clerk = clerk(settings)?;
+    let Answer::Users(users) = calls::run(&mut clerk, Ask::Users, settings, |_| String::new())? else {
+        return Err(plainly(ClerkError::NotDone { endpoints: Vec::new() }));
+    };
+    Ok(users)
+}
+
+fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {
+    let shown: Vec<Listed<'_>> = users.iter().map(Listed::new).collect();
+    say(|out| match settings.mode {
+        Mode::Json => document(out, &shown),
+        Mode::Jsonl => shown.iter().try_for_each(|user| document(out, user)),
+        mode => {
+            let row = |user: &User| {
+                let roles: Vec<String> = user.grants.iter().map(described).collect();
+                let tokens = match user.tokens.len() {
+                    0 => "no".to_owned(),
+                    1 => "yes".to_owned(),
+                    count => count.to_string(),
+                };
+                [escape(user.name.as_bytes()), tokens, roles.join(", ")]
+            };
+            if mode == Mode::Table {
+                let rows: Vec<[String; 3]> = std::iter::once(COLUMNS.map(String::from)).chain(users.iter().map(row)).collect();
+                return write!(out, "{}", table(&rows));
+            }
+            users.iter().map(row).try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
+        }
+    })
+}
+
+/// As on the command line: `write app/`, `admin --all`.
+fn described(grant: &Grant) -> String {
+    let prefix = if grant.prefix.is_empty() { "--all".to_owned() } else { escape(&grant.prefix) };
+    format!("{} {prefix}", grant.role.name())
+}
+
+#[derive(Serialize)]
+struct Changed {
+    position: u64,
+}
+
+#[derive(Serialize)]
+struct Token {
+    token: String,
+    position: u64,
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    name: &'a str,
+    token: bool,
+    tokens: usize,
+    roles: Vec<ListedRole<'a>>,
+}
+
+#[derive(Serialize)]
+struct ListedRole<'a> {
+    role: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix_b64: Option<String>,
+}
+
+impl<'a> Listed<'a> {
+    fn new(user: &'a User) -> Listed<'a> {
+        let role = |grant: &'a Grant| {
+            let (prefix, prefix_b64) = text_or_base64(&grant.prefix);
+            ListedRole { role: grant.role.name(), prefix, prefix_b64 }
+        };
+        Listed {
+            name: &user.name,
+            token: !user.tokens.is_empty(),
+            tokens: user.tokens.len(),
+            roles: user.grants.iter().map(role).collect(),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! `kvcli watch`: reports changes of keys as they happen, as lines or to a command, or keeps a directory of files equal to them.
+
+mod command; // the command of `--exec`
+mod event; // the reported events
+mod file_name; // keys that can be files
+mod folder; // the directory of `--into`, and nothing outside it
+mod into; // `--into`
+mod list; // which files in the directory are ours
+mod mirror; // makes the directory equal to the keys
+mod printer; // lines of output
+mod signals; // what ends a watch
+mod updates; // the stream from the cluster
+
+use clerk::{Answer, Ask, Driver, Page, Update, WatchOptions};
+use raft::Index;
+
+use self::event::Event;
+use self::printer::Printer;
+use self::signals::Signals;
+use self::updates::Updates;
+use crate::cli::WatchArgs;
+use crate::cli::settings::{Settings, clerk};
+use crate::commands::scans;
+use crate::failure::{Failure, plainly};
+use crate::{calls, output};
+
+pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
+    if args.limit == Some(0) && args.into.is_none() {
+        return Err(Failure::Usage("--limit 0 is for --into: without a directory it would watch nothing".to_owned()));
+    }
+    let mirror = args.into.as_deref().map(|dir| into::open(dir, &args, settings)).transpose()?;
+    let mut clerk = clerk(settings)?;
+    // The timeout is for this request. After that a watch goes on even if no node answers.
+    let no_keys = Ask::GetMany { keys: Vec::new(), stale: false };
+    let Answer::Page { page: Page { position, .. }, .. } = calls::run(&mut clerk, no_keys, settings, |_| String::new())? else {
+        unreachable!("a read of several keys is answered by a page")
+    };
+    let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;
+    signals.attach(&mut clerk).map_err(plainly)?;
+    let watched = match mirror {
+        Some(mirror) => into::keep(&mut clerk, mirror, &args, settings, &signals),
+        None => report(&mut clerk, position, &args, settings, &signals),
+    };
+    signals.detach(&mut clerk).map_err(plainly)?;
+    watched
+}
+
+/// Prints every event, or runs the command for it. In the end it says where to resume.
+fn report(clerk: &mut Driver, now: Index, args: &WatchArgs, settings: &Settings, signals: &Signals) -> Result<(), Failure> {
+    let since = args.since.map(Index).or((!args.with_state).then_some(now));
+    let options = WatchOptions { range: settings.namespace.range(scans::range(args.range.clone())), since, with_state: args.with_state };
+    let mut updates = Updates::start(clerk, options, settings.namespace.prefix().len(), settings, signals);
+    let mut printer = Printer::new(settings.mode);
+    let handle = |events: &[Event<'_>], handled: &mut usize| match &args.exec {
+        Some(command) => events.iter().try_for_each(|event| {
+            command::run(command, event, settings, signals)?;
+            *handled += 1;
+            Ok(())
+        }),
+        None => printer.print(events, handled, signals),
+    };
+    let mut reached = since;
+    let ended = handle_all(&mut updates, args, &mut reached, handle);
+    if let Some(position) = reached
+        && !matches!(ended, Err(Failure::Output(_) | Failure::Clerk { .. }))
+    {
+        output::watched(settings.mode, position);
+    }
+    ended
+}
+
+/// `reached` is the position up to which all events were handled. `handle` counts those that it has handled, also if it fails.
+fn handle_all(
+    updates: &mut Updates<'_>,
+    args: &WatchArgs,
+    reached: &mut Option<Index>,
+    mut handle: impl FnMut(&[Event<'_>], &mut usize) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let keys_only = args.range.keys_only;
+    let (mut left, mut begin, mut state) = (args.limit, None, Vec::new());
+    while left != Some(0) || reached.is_none() {
+        let update = updates.next().inspect_err(|_| *reached = updates.position())?;
+        let mut handled = 0;
+        match update {
+            Update::State { position, items, first, last } => {
+                *reached = None;
+                if first {
+                    begin = Some(Event::state(position));
+                    state.clear();
+                }
+                state.extend(items);
+                // A node keeps the rest of a state for a limited time, and commands may need longer.
+                if args.exec.is_some() && !last {
+                    continue;
+                }
+                let keys = state.iter().map(|item| Event::exists(item, keys_only));
+                let events: Vec<Event<'_>> = begin.take().into_iter().chain(keys).chain(last.then(|| Event::complete(position))).collect();
+                handle(&events, &mut handled)?;
+                state.clear();
+                *reached = updates.position();
+            }
+            Update::Changes { position, changes } => {
+                let mut events = Vec::new();
+                for transaction in changes.chunk_by(|one, next| one.position == next.position) {
+                    if left == Some(0) {
+                        break;
+                    }
+                    events.extend(transaction.iter().map(|change| Event::change(change, keys_only)));
+                    left = left.map(|left| left.saturating_sub(transaction.len() as u64));
+                }
+                let result = handle(&events, &mut handled);
+                *reached = Some(changes.get(handled).map_or(position, |next| Index(next.position.0 - 1)));
+                result?;
+            }
+        }
+    }
+    Ok(())
+}

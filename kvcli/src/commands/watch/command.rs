@@ -1,0 +1,60 @@
+//! The command of `--exec`, which runs in a shell.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{
+    Seek as _, Write as _, {self},
+};
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+use super::event::Event;
+use super::signals::Signals;
+use crate::cli::settings::Settings;
+use crate::failure::Failure;
+use crate::output;
+use crate::output::escape::escape;
+use crate::supervisor::{Order, Supervised};
+
+/// The time that the command has to finish after a signal.
+const END_MAX: Duration = Duration::from_secs(5);
+
+/// Runs the command for an event, and waits for its end. Returns whether it has succeeded; if not, that is reported, and the watch goes on.
+pub(super) fn run(command: &OsStr, event: &Event<'_>, settings: &Settings, signals: &Signals) -> Result<bool, Failure> {
+    let words = ["sh".as_ref(), "-c".as_ref(), command];
+    let report = signals.wait_for(Supervised::start(&words, &[Order::Grace(END_MAX)], |shell| describe(event, shell))?)?;
+    if let Some(error) = report.error {
+        return Err(Failure::Local(anyhow::anyhow!("cannot run sh: {error}")));
+    }
+    if report.code != 0 {
+        let key = event.key.as_ref().map(|key| format!(" {}", escape(key.name))).unwrap_or_default();
+        let (event, position, code) = (event.name, event.position.0, report.code);
+        output::warn(settings.mode, &format!("the command for {event}{key} at position {position} failed: exit code {code}"));
+    }
+    Ok(report.code == 0)
+}
+
+/// Sets the variables and the input of the shell.
+fn describe(event: &Event<'_>, shell: &mut Command) -> io::Result<()> {
+    for name in ["KV_KEY", "KV_KEY_B64", "KV_VERSION"] {
+        shell.env_remove(name);
+    }
+    shell.env("KV_EVENT", event.name).env("KV_POSITION", event.position.0.to_string());
+    if let Some(key) = &event.key {
+        match key.name.contains(&0) {
+            true => shell.env("KV_KEY_B64", BASE64.encode(key.name)), // a variable ends at a zero byte
+            false => shell.env("KV_KEY", OsStr::from_bytes(key.name)),
+        };
+        shell.env("KV_VERSION", key.version.to_string());
+    }
+    // A file, not a pipe: the command may read it or not.
+    let mut input = File::from(memfd_create("value", MFdFlags::MFD_CLOEXEC)?);
+    input.write_all(event.key.as_ref().and_then(|key| key.value).unwrap_or_default())?;
+    input.rewind()?;
+    shell.stdin(input);
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! `--into`: follows the changes of all keys with a prefix in a directory.
+
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use clerk::{Driver, Range, Update, WatchOptions};
+
+use super::command;
+use super::event::Event;
+use super::mirror::{Mirror, OpenError};
+use super::signals::Signals;
+use super::updates::Updates;
+use crate::cli::WatchArgs;
+use crate::cli::settings::Settings;
+use crate::failure::Failure;
+use crate::output;
+use crate::output::escape::escape;
+
+/// Skipped keys that are named at once.
+const NAMED_MAX: usize = 100;
+
+/// Opens the directory of `--into`.
+pub(super) fn open(dir: &Path, args: &WatchArgs, settings: &Settings) -> Result<Mirror, Failure> {
+    let name = escape(dir.as_os_str().as_bytes());
+    Mirror::open(dir, stored_prefix(args, settings)).map_err(|error| match error {
+        OpenError::OthersFiles | OpenError::OtherPrefix(_) => Failure::Usage(format!("{name}: {error}")),
+        OpenError::InUse | OpenError::Io(_) => Failure::Local(anyhow::Error::new(error).context(name)),
+    })
+}
+
+/// Keeps a directory equal to the keys. The command runs when all changes that came together are there.
+pub(super) fn keep(
+    clerk: &mut Driver,
+    mut mirror: Mirror,
+    args: &WatchArgs,
+    settings: &Settings,
+    signals: &Signals,
+) -> Result<(), Failure> {
+    let dir = args.into.as_deref().unwrap_or(Path::new(""));
+    let failed = |error: io::Error| {
+        Failure::Local(anyhow::Error::new(error).context(format!("cannot keep {} up to date", escape(dir.as_os_str().as_bytes()))))
+    };
+    let prefix = stored_prefix(args, settings);
+    let options = WatchOptions { range: Range::prefix(&*prefix), since: None, with_state: true };
+    let mut updates = Updates::start(clerk, options, prefix.len(), settings, signals);
+    let (mut count, mut has_worked) = (0, true);
+    loop {
+        match updates.next()? {
+            Update::State { items, first, last, .. } => mirror.take_state(items, first, last).map_err(failed)?,
+            Update::Changes { changes, .. } => {
+                count += changes.len() as u64;
+                mirror.take_changes(changes).map_err(failed)?;
+            }
+        }
+        if mirror.needs_state() {
+            updates.restart();
+        }
+        let Some(position) = updates.position() else { continue }; // more of the state follows
+        warn_of_skipped(&mut mirror, &prefix[settings.namespace.prefix().len()..], settings);
+        if let Some(command) = args.exec.as_ref().filter(|_| mirror.take_changed()) {
+            has_worked = command::run(command, &Event::complete(position), settings, signals)?;
+        }
+        if args.limit.is_some_and(|limit| limit <= count) {
+            return if has_worked { Ok(()) } else { Err(Failure::No("the command has failed".to_owned())) };
+        }
+    }
+}
+
+fn warn_of_skipped(mirror: &mut Mirror, prefix: &[u8], settings: &Settings) {
+    let skipped = mirror.newly_skipped();
+    for (path, why) in skipped.iter().take(NAMED_MAX) {
+        output::warn(settings.mode, &format!("{} is skipped: {why}", escape(&[prefix, path].concat())));
+    }
+    if skipped.len() > NAMED_MAX {
+        output::warn(settings.mode, &format!("{} more keys are skipped", skipped.len() - NAMED_MAX));
+    }
+}
+
+fn stored_prefix(args: &WatchArgs, settings: &Settings) -> Vec<u8> {
+    settings.namespace.key(args.range.prefix.as_deref().unwrap_or_default().as_bytes())
+}

@@ -1,0 +1,126 @@
+//! Prints events, each as soon as it comes.
+
+use std::io::{
+    Write as _, {self},
+};
+
+use nix::errno::Errno;
+use nix::unistd::write;
+
+use super::event::{Event, Key};
+use super::signals::Signals;
+use crate::cli::Mode;
+use crate::failure::Failure;
+use crate::output;
+use crate::output::escape::escape;
+use crate::output::json;
+
+/// A pipe that is writable takes this many bytes without blocking.
+const CHUNK_LEN: usize = 4096;
+/// A longer key does not widen the column.
+const KEY_WIDTH_MAX: usize = 48;
+
+pub(super) struct Printer {
+    mode: Mode,
+    key_width: usize,
+}
+
+impl Printer {
+    pub(super) fn new(mode: Mode) -> Printer {
+        Printer { mode, key_width: 0 }
+    }
+
+    /// Waits for the reader of the output, unless a signal ends that. `printed` counts the events whose lines are written.
+    pub(super) fn print(&mut self, events: &[Event<'_>], printed: &mut usize, signals: &Signals) -> Result<(), Failure> {
+        let mut lines = Vec::new();
+        for (count, event) in events.iter().enumerate() {
+            let line = self.line(event)?;
+            if lines.len() + line.len() > CHUNK_LEN {
+                write_all(&lines, signals)?;
+                lines.clear();
+                *printed = count;
+            }
+            lines.extend(line);
+        }
+        write_all(&lines, signals)?;
+        *printed = events.len();
+        Ok(())
+    }
+
+    fn line(&mut self, event: &Event<'_>) -> io::Result<Vec<u8>> {
+        let mut out = Vec::new();
+        match (self.mode, &event.key) {
+            (Mode::Json | Mode::Jsonl, key) => {
+                let document = json::Event::new(event.name, event.position);
+                output::document(
+                    &mut out,
+                    &match key {
+                        Some(key) => document.of_key(key.name, key.version, key.value),
+                        None => document,
+                    },
+                )?;
+            }
+            (_, None) => writeln!(out, "{}", event.name)?,
+            (Mode::Table, Some(Key { name, version, value })) => {
+                let (key, value) = (escape(name), value.map(escape).unwrap_or_default());
+                self.key_width = self.key_width.max(key.chars().count()).min(KEY_WIDTH_MAX);
+                let line = format!("{:8}  {key:width$}  {version:>7}  {value}", event.name, width = self.key_width);
+                writeln!(out, "{}", line.trim_end())?;
+            }
+            (Mode::Plain | Mode::Raw, Some(Key { name, value: None, .. })) => writeln!(out, "{}\t{}", event.name, escape(name))?,
+            (Mode::Plain | Mode::Raw, Some(Key { name, value: Some(value), .. })) => {
+                writeln!(out, "{}\t{}\t{}", event.name, escape(name), escape(value))?;
+            }
+        }
+        Ok(out)
+    }
+}
+
+/// Whole lines of up to `CHUNK_LEN` bytes are written at once or not at all.
+fn write_all(mut left: &[u8], signals: &Signals) -> Result<(), Failure> {
+    while !left.is_empty() {
+        signals.wait_writable()?;
+        match write(io::stdout(), &left[..left.len().min(CHUNK_LEN)]) {
+            Ok(written) => left = &left[written..],
+            Err(Errno::EAGAIN | Errno::EINTR) => {}
+            Err(error) => return Err(Failure::Output(error.into())),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::Index;
+
+    use super::*;
+
+    fn lines(mode: Mode) -> String {
+        let (mut printer, position) = (Printer::new(mode), Index(7));
+        let key = |name, value| Some(Key { name, version: 3, value });
+        let events = [
+            Event::state(position),
+            Event { name: "exists", position, key: key(b"a\tb", Some(b"1\n")) },
+            Event::complete(position),
+            Event { name: "put", position, key: key(b"k", Some(b"\xff")) },
+            Event { name: "delete", position, key: key(b"k", None) },
+        ];
+        events.iter().map(|event| String::from_utf8(printer.line(event).unwrap()).unwrap()).collect()
+    }
+
+    #[test]
+    fn an_event_is_a_line_in_every_mode() {
+        assert_eq!(lines(Mode::Plain), "state\nexists\ta\\tb\t1\\n\ncomplete\nput\tk\t\\xff\ndelete\tk\n");
+        let table = "state\nexists    a\\tb        3  1\\n\ncomplete\nput       k           3  \\xff\ndelete    k           3\n";
+        assert_eq!(lines(Mode::Table), table);
+        let json = [
+            r#"{"event":"state","position":7}"#,
+            r#"{"event":"exists","key":"a\tb","value":"1\n","version":3,"position":7}"#,
+            r#"{"event":"complete","position":7}"#,
+            r#"{"event":"put","key":"k","value_b64":"/w==","version":3,"position":7}"#,
+            r#"{"event":"delete","key":"k","version":3,"position":7}"#,
+            "",
+        ];
+        assert_eq!(lines(Mode::Jsonl), json.join("\n"));
+    }
+}

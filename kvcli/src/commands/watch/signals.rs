@@ -1,0 +1,99 @@
+//! The events that end a watch: signals, and a closed output pipe. Every wait of a watch ends then, so that it can say where to resume.
+
+use std::io::{
+    ErrorKind, {self},
+};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use clerk::{ClerkError, Driver};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::Signal;
+use nix::sys::stat::{SFlag, fstat};
+
+use crate::calls::interrupts::Interrupts;
+use crate::failure::Failure;
+use crate::supervisor::{Order, Report, Supervised, caught_signals};
+
+pub(super) struct Signals {
+    interrupts: Interrupts,
+    /// Standard output is a pipe, so its reader can end.
+    has_reader: bool,
+}
+
+impl Signals {
+    /// Call it before starting a thread: other threads must not receive these signals.
+    pub(super) fn catch(prints: bool) -> Result<Signals, Failure> {
+        let interrupts = Interrupts::of(&caught_signals())?;
+        let is_pipe = || fstat(io::stdout()).is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO);
+        Ok(Signals { interrupts, has_reader: prints && is_pipe() })
+    }
+
+    /// Lets waits of the clerk end, too.
+    pub(super) fn attach(&self, clerk: &mut Driver) -> Result<(), ClerkError> {
+        clerk.watch_descriptor(self.interrupts.descriptor())?;
+        if self.has_reader { clerk.watch_descriptor(&io::stdout()) } else { Ok(()) }
+    }
+
+    pub(super) fn detach(&self, clerk: &mut Driver) -> Result<(), ClerkError> {
+        clerk.unwatch_descriptor(self.interrupts.descriptor())?;
+        if self.has_reader { clerk.unwatch_descriptor(&io::stdout()) } else { Ok(()) }
+    }
+
+    /// Fails if the watch must end.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        while let Some(signal) = self.interrupts.signal() {
+            if ends_watch(signal) {
+                return Err(Failure::Stopped(signal));
+            }
+        }
+        let stdout = io::stdout();
+        // Without a request for events, only errors are reported.
+        if self.has_reader && poll(&mut [PollFd::new(stdout.as_fd(), PollFlags::empty())], PollTimeout::ZERO) == Ok(1) {
+            return Err(Failure::Output(ErrorKind::BrokenPipe.into()));
+        }
+        Ok(())
+    }
+
+    /// Waits for the end of a command, and passes signals on to it. Fails like `check`, after the command has ended.
+    pub(super) fn wait_for(&self, mut command: Supervised) -> Result<Report, Failure> {
+        let mut stopped = None;
+        loop {
+            if let Some(report) = command.ended()? {
+                self.check()?; // the command may have ended the watch, with `kill $PPID`
+                return stopped.map_or(Ok(report), |signal| Err(Failure::Stopped(signal)));
+            }
+            match self.interrupts.within(Duration::MAX)?.then(|| self.interrupts.last()) {
+                None | Some(Signal::SIGCHLD) => {}
+                Some(Signal::SIGINT) if stopped.is_some() => command.order(Order::Grace(Duration::ZERO)),
+                Some(signal) => {
+                    command.pass_on(&self.interrupts, ends_watch(signal));
+                    stopped = stopped.or(ends_watch(signal).then_some(signal));
+                }
+            }
+        }
+    }
+
+    /// Waits until standard output takes bytes. Fails like `check`.
+    pub(super) fn wait_writable(&self) -> Result<(), Failure> {
+        let stdout = io::stdout();
+        let output = PollFd::new(stdout.as_fd(), PollFlags::POLLOUT);
+        let mut both = [output, PollFd::new(self.interrupts.as_fd(), PollFlags::POLLIN)];
+        while both[0].any() != Some(true) {
+            self.poll(&mut both)?;
+        }
+        Ok(())
+    }
+
+    fn poll(&self, descriptors: &mut [PollFd<'_>]) -> Result<(), Failure> {
+        match poll(descriptors, PollTimeout::NONE) {
+            Ok(_) | Err(Errno::EINTR) => self.check(),
+            Err(error) => Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals"))),
+        }
+    }
+}
+
+fn ends_watch(signal: Signal) -> bool {
+    !matches!(signal, Signal::SIGCHLD | Signal::SIGUSR1 | Signal::SIGUSR2)
+}

@@ -1,0 +1,91 @@
+//! The updates of a watch, from any node, until a signal ends it.
+
+use std::time::Duration;
+
+use clerk::{ClerkError, Driver, Follow, Update, WatchOptions};
+use raft::Index;
+
+use super::signals::Signals;
+use crate::cli::settings::Settings;
+use crate::failure::{Failure, plainly};
+use crate::output;
+use crate::output::escape::escape;
+
+/// A watch that has worked repeats a denied call so often, with this pause: the new token may not be in its file yet.
+const DENIALS_MAX: u32 = 10;
+const DENIED_PAUSE: Duration = Duration::from_millis(300);
+
+pub(super) struct Updates<'a> {
+    clerk: &'a mut Driver,
+    follow: Follow,
+    /// The length of the prefix that is removed from all keys.
+    prefix_len: usize,
+    settings: &'a Settings,
+    signals: &'a Signals,
+    is_lost: bool,
+    denials_left: u32,
+}
+
+impl<'a> Updates<'a> {
+    pub(super) fn start(
+        clerk: &'a mut Driver,
+        options: WatchOptions,
+        prefix_len: usize,
+        settings: &'a Settings,
+        signals: &'a Signals,
+    ) -> Updates<'a> {
+        Updates { clerk, follow: Follow::new(options), prefix_len, settings, signals, is_lost: false, denials_left: 0 }
+    }
+
+    /// Waits for the next update, even if no node answers.
+    pub(super) fn next(&mut self) -> Result<Update, Failure> {
+        loop {
+            let call = self.clerk.submit(self.follow.ask(), Follow::timeout(self.settings.timeout));
+            let answer = loop {
+                self.signals.check()?;
+                if let Some(answer) = self.clerk.wait_for(call, Duration::MAX).transpose() {
+                    break answer;
+                }
+            };
+            if answer.is_ok() {
+                self.denials_left = DENIALS_MAX;
+            }
+            match self.follow.take(answer) {
+                Ok(Some(mut update)) => {
+                    self.is_lost = false;
+                    let keys: &mut dyn Iterator<Item = &mut Vec<u8>> = match &mut update {
+                        Update::State { items, .. } => &mut items.iter_mut().map(|item| &mut item.key),
+                        Update::Changes { changes, .. } => &mut changes.iter_mut().map(|change| &mut change.key),
+                    };
+                    keys.for_each(|key| drop(key.drain(..self.prefix_len)));
+                    return Ok(update);
+                }
+                Ok(None) => self.is_lost = false,
+                Err(error @ ClerkError::NotDone { .. }) => {
+                    if !std::mem::replace(&mut self.is_lost, true) {
+                        let reasons: Vec<String> = error.endpoints().iter().map(|tried| escape(tried.to_string().as_bytes())).collect();
+                        output::warn(
+                            self.settings.mode,
+                            &format!("no node answers, the watch resumes when one does: {}", reasons.join("; ")),
+                        );
+                    }
+                }
+                Err(ClerkError::Denied { .. }) if self.denials_left > 0 => {
+                    self.denials_left -= 1;
+                    std::thread::sleep(DENIED_PAUSE);
+                }
+                Err(error) => return Err(plainly(error)),
+            }
+        }
+    }
+
+    /// Begins again with the state.
+    pub(super) fn restart(&mut self) {
+        self.follow.restart();
+    }
+
+    /// All changes up to here were returned. `None`: not all of the state was.
+    pub(super) fn position(&self) -> Option<Index> {
+        self.follow.position()
+    }
+}

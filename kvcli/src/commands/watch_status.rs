@@ -1,0 +1,84 @@
+//! `status --watch`: prints the status every second.
+
+use std::io::{
+    IsTerminal as _, Write as _, {self},
+};
+use std::time::Duration;
+
+use clerk::{Overview, Verdict};
+
+use crate::calls::interrupts::Interrupts;
+use crate::calls::shared_clerk::ClerkGuard;
+use crate::cli::Mode;
+use crate::cli::settings::Settings;
+use crate::failure::{Failure, plainly};
+use crate::output;
+use crate::output::escape::escape;
+use crate::output::terminal::Terminal;
+
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Runs until Ctrl-C. On a terminal each picture replaces the last; otherwise they follow each other.
+pub(crate) fn run(clerk: &mut ClerkGuard, settings: &Settings) -> Result<(), Failure> {
+    let interrupts = Interrupts::catch()?;
+    let mut stdout = io::stdout().lock();
+    let in_place = settings.mode == Mode::Table && stdout.is_terminal();
+    let mut first = true;
+    let mut last = None;
+    loop {
+        let overview = clerk.health().map_err(plainly)?;
+        let terminal = Terminal::now();
+        let picture = picture(&overview, settings.mode, terminal)?;
+        match (in_place, settings.mode) {
+            (true, _) => stdout.write_all(&over_the_last(&picture, terminal, last.replace(terminal)))?,
+            (false, Mode::Table | Mode::Plain | Mode::Raw) if !first => stdout.write_all(&[b"\n", &picture[..]].concat())?,
+            (false, _) => stdout.write_all(&picture)?,
+        }
+        stdout.flush()?;
+        first = false;
+        if interrupts.within(EVERY)? {
+            return Err(Failure::Stopped(interrupts.last()));
+        }
+    }
+}
+
+fn picture(overview: &Overview, mode: Mode, terminal: Terminal) -> io::Result<Vec<u8>> {
+    let mut picture = Vec::new();
+    output::overview(&mut picture, mode, terminal, overview)?;
+    if mode == Mode::Table && overview.verdict == Verdict::Unreachable {
+        // Other commands print these reasons with their error.
+        overview.tried().iter().try_for_each(|tried| writeln!(picture, "  {}", escape(tried.to_string().as_bytes())))?;
+    }
+    Ok(picture)
+}
+
+/// Draws from the upper left corner. To avoid flicker, it clears each line just before writing it, and the rest of a longer picture afterwards. If
+/// the terminal's size has changed, its lines have moved, so it is cleared first.
+fn over_the_last(picture: &[u8], terminal: Terminal, last: Option<Terminal>) -> Vec<u8> {
+    let mut bytes = if last == Some(terminal) { Vec::new() } else { b"\x1b[2J".to_vec() };
+    // A wrapped or surplus line would scroll the picture: the terminal cuts long lines, and the last row stays empty.
+    bytes.extend_from_slice(b"\x1b[H\x1b[?7l");
+    let lines_max = terminal.height.map_or(usize::MAX, |height| height.saturating_sub(1));
+    for line in picture.split_inclusive(|byte| *byte == b'\n').take(lines_max) {
+        bytes.extend_from_slice(b"\x1b[K");
+        bytes.extend_from_slice(line);
+    }
+    bytes.extend_from_slice(b"\x1b[J\x1b[?7h");
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SCREEN: Terminal = Terminal { width: 80, height: Some(3), has_colours: false };
+
+    #[test]
+    fn a_new_screen_overwrites_the_previous_one() {
+        let same = over_the_last(b"healthy\n\nn1\n", SCREEN, Some(SCREEN));
+        assert_eq!(same, b"\x1b[H\x1b[?7l\x1b[Khealthy\n\x1b[K\n\x1b[J\x1b[?7h", "two of three rows");
+        for last in [None, Some(Terminal { width: 100, ..SCREEN })] {
+            assert_eq!(over_the_last(b"healthy\n\nn1\n", SCREEN, last), [b"\x1b[2J", &same[..]].concat());
+        }
+    }
+}

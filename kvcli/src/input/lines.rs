@@ -1,0 +1,195 @@
+//! The format of the lines that `dump` writes and `load` reads.
+//!
+//! A line is a key, a tab, and a value up to the line feed: any bytes, no escapes. If a pair does not fit this format (a key with a tab or a line
+//! feed, or beginning with `{` or a byte order mark; a value with a line feed), the line is a JSON document. So is any line that begins with `{`: it
+//! has `key` or `key_b64`, `value` or `value_b64`, and perhaps `version`, as in `scan -o json`, which is ignored. With `remaining_ms` the key gets
+//! a lease of its own for that time.
+
+use std::io::{
+    Write, {self},
+};
+
+use serde::{Deserialize, Serialize};
+use wire::limits::{KEY_LEN_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_LEN_MAX};
+use wire::{NewLease, Op};
+
+use crate::input::byte_order_mark;
+use crate::output::json;
+
+/// The longest possible line of a pair: JSON may write each byte as `\u0000`, plus names and brackets.
+pub(crate) const LINE_LEN_MAX: usize = 6 * (KEY_LEN_MAX + VALUE_LEN_MAX) + 1024;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Pair {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+    /// The time until the key expires.
+    pub(crate) remaining_ms: Option<u64>,
+}
+
+impl Pair {
+    /// A pair that does not expire. Fails with the reason if it cannot be stored.
+    pub(crate) fn new(key: Vec<u8>, value: Vec<u8>) -> Result<Pair, String> {
+        match (Op::Put { key: &key, value: &value }).validate() {
+            Ok(()) => Ok(Pair { key, value, remaining_ms: None }),
+            Err(_) if key.is_empty() => Err("the key is empty".into()),
+            Err(_) if key.len() > KEY_LEN_MAX => Err(format!("the key is longer than {KEY_LEN_MAX} bytes")),
+            Err(_) => Err(format!("the value is longer than {VALUE_LEN_MAX} bytes")),
+        }
+    }
+
+    /// The write that stores its value under this key.
+    pub(crate) fn put<'a>(&'a self, key: &'a [u8]) -> Op<'a> {
+        let value = &self.value;
+        match self.remaining_ms.map(|ms| ms.clamp(TTL_MS_MIN, TTL_MS_MAX)) {
+            Some(ttl_ms) => Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value },
+            None => Op::Put { key, value },
+        }
+    }
+}
+
+/// Writes a pair as a line that `parse` reads back.
+pub(crate) fn write(out: &mut Vec<u8>, key: &[u8], value: &[u8], remaining_ms: Option<u64>) -> io::Result<()> {
+    #[derive(Serialize)]
+    struct Expiring<'a> {
+        #[serde(flatten)]
+        pair: json::Pair<'a>,
+        remaining_ms: u64,
+    }
+    if let Some(remaining_ms) = remaining_ms {
+        serde_json::to_writer(&mut *out, &Expiring { pair: json::Pair::new(key, Some(value)), remaining_ms })?;
+    } else if key.starts_with(b"{")
+        || backup::is_backup(key)
+        || byte_order_mark::is_at_beginning(key)
+        || key.iter().any(|byte| matches!(byte, b'\t' | b'\n'))
+        || value.contains(&b'\n')
+    {
+        serde_json::to_writer(&mut *out, &json::Pair::new(key, Some(value)))?;
+    } else {
+        out.extend_from_slice(key);
+        out.push(b'\t');
+        out.extend_from_slice(value);
+    }
+    out.write_all(b"\n")
+}
+
+/// Parses a line without its line feed.
+pub(crate) fn parse(line: &[u8]) -> Result<Pair, String> {
+    if line.starts_with(b"{") { parse_document(line) } else { parse_tabbed(line) }
+}
+
+fn parse_tabbed(line: &[u8]) -> Result<Pair, String> {
+    let Some(tab) = line.iter().position(|byte| *byte == b'\t') else {
+        return Err("no tab between key and value".into());
+    };
+    Pair::new(line[..tab].to_vec(), line[tab + 1..].to_vec())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    key: Option<String>,
+    key_b64: Option<String>,
+    value: Option<String>,
+    value_b64: Option<String>,
+    remaining_ms: Option<u64>,
+    lease: Option<u64>,
+    /// As in a dump.
+    #[serde(rename = "version")]
+    _version: Option<u64>,
+    #[serde(rename = "modified")]
+    _modified: Option<u64>,
+}
+
+fn parse_document(line: &[u8]) -> Result<Pair, String> {
+    // serde_json adds "at line 1 column N", but this is not line 1.
+    let document: Document = serde_json::from_slice(line).map_err(|error| error.to_string().replace(" at line 1 column ", " at byte "))?;
+    let (key, value) = (json::bytes("key", document.key, document.key_b64)?, json::bytes("value", document.value, document.value_b64)?);
+    if document.lease.is_some() && document.remaining_ms.is_none() {
+        return Err("it has a lease, but no remaining_ms".into());
+    }
+    Ok(Pair { remaining_ms: document.remaining_ms, ..Pair::new(key, value)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn pair(key: &[u8], value: &[u8]) -> Pair {
+        Pair { key: key.to_vec(), value: value.to_vec(), remaining_ms: None }
+    }
+
+    fn written(key: &[u8], value: &[u8]) -> Vec<u8> {
+        let mut out = Vec::new();
+        write(&mut out, key, value, None).unwrap();
+        out
+    }
+
+    #[test]
+    fn a_pair_is_written_with_a_tab_if_that_is_lossless_and_as_json_otherwise() {
+        let cases: [(&[u8], &[u8], &[u8]); 10] = [
+            (b"k", b"v", b"k\tv\n"),
+            (b"k", b"", b"k\t\n"),
+            (b"k\r", b"a\tb\r", b"k\r\ta\tb\r\n"),
+            (b"\xff\x00", b"\xfe{", b"\xff\x00\t\xfe{\n"),
+            (b"\xff\xfe", b"v", b"{\"key_b64\":\"//4=\",\"value\":\"v\"}\n"),
+            (b"\xef\xbb\xbfk", b"v", b"{\"key\":\"\xef\xbb\xbfk\",\"value\":\"v\"}\n"),
+            (b"a\tb", b"v", b"{\"key\":\"a\\tb\",\"value\":\"v\"}\n"),
+            (b"k", b"two\nlines", b"{\"key\":\"k\",\"value\":\"two\\nlines\"}\n"),
+            (b"{k", b"v", b"{\"key\":\"{k\",\"value\":\"v\"}\n"),
+            (b"\xff\n", b"\xfe", b"{\"key_b64\":\"/wo=\",\"value_b64\":\"/g==\"}\n"),
+        ];
+        for (key, value, line) in cases {
+            assert_eq!(written(key, value), line, "{}", String::from_utf8_lossy(line));
+        }
+    }
+
+    #[test]
+    fn a_line_that_is_not_a_pair_is_refused_with_a_reason() {
+        let cases: [(&[u8], &str); 13] = [
+            (b"", "no tab"),
+            (b"key only", "no tab"),
+            (b"\tv", "the key is empty"),
+            (b"{\"key\":\"\",\"value\":\"\"}", "the key is empty"),
+            (b"{\tv", "at byte 3"),
+            (b"{\"key\":\"k\"}", "neither value nor value_b64"),
+            (b"{\"value\":\"k\"}", "neither key nor key_b64"),
+            (b"{\"key\":\"k\",\"key_b64\":\"aw==\",\"value\":\"\"}", "both key and key_b64"),
+            (b"{\"key\":\"k\",\"value_b64\":\"!\"}", "value_b64 is not base 64"),
+            (b"{\"key\":\"k\",\"value\":\"v\",\"ttl\":1}", "unknown field `ttl`"),
+            (b"{\"key\":\"k\",\"value\":1}", "invalid type"),
+            (b"{\"key\":\"k\",\"value\":\"v\"} x", "trailing"),
+            (b"{\"key\":\"\xff\",\"value\":\"v\"}", "invalid"),
+        ];
+        for (line, why) in cases {
+            let said = parse(line).unwrap_err();
+            assert!(said.contains(why), "{}: {said}", String::from_utf8_lossy(line));
+        }
+        let too_long = [b"k\t".as_slice(), &vec![b'v'; VALUE_LEN_MAX + 1]].concat();
+        assert!(parse(&too_long).unwrap_err().contains("1048576"));
+        assert!(parse(&too_long[..too_long.len() - 1]).is_ok());
+        let too_long = [&vec![b'k'; KEY_LEN_MAX + 1][..], b"\tv"].concat();
+        assert!(parse(&too_long).unwrap_err().contains("65536"));
+    }
+
+    #[test]
+    fn the_longest_pair_fits_into_a_line() {
+        let line = written(&[b'\t'; KEY_LEN_MAX], &[0; VALUE_LEN_MAX]);
+        assert!((5 * VALUE_LEN_MAX..LINE_LEN_MAX).contains(&line.len()), "{}", line.len());
+        assert_eq!(parse(line.strip_suffix(b"\n").unwrap()), Ok(pair(&[b'\t'; KEY_LEN_MAX], &[0; VALUE_LEN_MAX])));
+    }
+
+    proptest! {
+        #[test]
+        fn a_written_pair_is_parsed_as_the_same_pair(
+            key in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'\t'), Just(b'\n'), Just(b'{')], 1..9),
+            value in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'\t'), Just(b'\n'), Just(b'\r')], 0..9),
+        ) {
+            let line = written(&key, &value);
+            prop_assert_eq!(line.iter().filter(|byte| **byte == b'\n').count(), 1);
+            prop_assert_eq!(parse(line.strip_suffix(b"\n").unwrap()), Ok(pair(&key, &value)));
+        }
+    }
+}

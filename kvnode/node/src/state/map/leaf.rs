@@ -1,0 +1,228 @@
+//! A leaf of the map: adjacent keys with their values, in one piece of memory. A key costs 28 bytes here besides its own bytes and its value.
+//!
+//! The records are sorted by key, without gaps. They are never saved or sent, so their format may change at any time.
+//!
+//! | size   | field                                           |
+//! |-------:|-------------------------------------------------|
+//! |      4 | twice the length of the key, plus 1 for a lease |
+//! |      4 | checksum                                        |
+//! |      8 | version                                         |
+//! |      8 | modified                                        |
+//! | 0 or 8 | lease                                           |
+//! |        | key, then value                                 |
+
+use std::hash::BuildHasher;
+use std::num::NonZeroU64;
+use std::ops::Range;
+
+use byteorder::{ByteOrder, LE};
+use foldhash::fast::FixedState;
+use raft::Index;
+use wire::LeaseId;
+
+use crate::state::map::slot::{NewValue, Slot};
+
+/// Bytes of records in a leaf, unless it has only one. An insert moves half of these bytes on average.
+pub(crate) const LEAF_LEN_MAX: usize = 8 << 10;
+const _: () = assert!(LEAF_LEN_MAX < 1 << 16, "offsets have 16 bits");
+
+const CHECKSUM_OFFSET: usize = size_of::<u32>();
+const VERSION_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
+const MODIFIED_OFFSET: usize = VERSION_OFFSET + size_of::<u64>();
+const LEASE_OFFSET: usize = MODIFIED_OFFSET + size_of::<u64>();
+const LEASED_KEY_OFFSET: usize = LEASE_OFFSET + size_of::<u64>();
+
+#[derive(Default)]
+pub(crate) struct Leaf {
+    places: Vec<Place>,
+    records: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+struct Place {
+    /// Finds a key without reading other records, each of which would be a miss of the processor's cache.
+    key_hash: u16,
+    offset: u16,
+}
+
+/// The number of a key's record, or as an error the number that it would get.
+pub(crate) type Search = Result<usize, usize>;
+
+impl Leaf {
+    pub(crate) fn count(&self) -> usize {
+        self.places.len()
+    }
+
+    pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
+        let hash = key_hash(key);
+        self.places.iter().position(|place| place.key_hash == hash && self.key_at(*place) == key)
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
+        self.find(key).map(|number| self.slot(number))
+    }
+
+    pub(crate) fn search(&self, key: &[u8]) -> Search {
+        self.find(key).ok_or_else(|| self.places.partition_point(|place| self.key_at(*place) < key))
+    }
+
+    #[inline(always)]
+    pub(crate) fn key(&self, number: usize) -> &[u8] {
+        self.key_at(self.places[number])
+    }
+
+    pub(crate) fn slot(&self, number: usize) -> Slot<&[u8]> {
+        let record = &self.records[self.range(Ok(number))];
+        let key = key_range(record);
+        Slot {
+            value: &record[key.end..],
+            checksum: LE::read_u32(&record[CHECKSUM_OFFSET..]),
+            version: LE::read_u64(&record[VERSION_OFFSET..]),
+            modified: Index(LE::read_u64(&record[MODIFIED_OFFSET..])),
+            lease: if key.start > LEASE_OFFSET { NonZeroU64::new(LE::read_u64(&record[LEASE_OFFSET..])).map(LeaseId) } else { None },
+        }
+    }
+
+    /// Replaces or inserts a record. Returns false, and changes nothing, if the leaf would be too long.
+    pub(crate) fn try_write(&mut self, search: Search, key: &[u8], slot: &Slot<NewValue<'_>>) -> bool {
+        let (old, key_offset) = (self.range(search), key_offset(slot.lease.is_some()));
+        let len = key_offset + key.len() + slot.value.len();
+        let others_len = self.records.len() - old.len();
+        if others_len > 0 && others_len + len > LEAF_LEN_MAX {
+            return false;
+        }
+        let (Ok(number) | Err(number)) = search;
+        if search.is_err() {
+            self.places.insert(number, Place { key_hash: key_hash(key), offset: to_u16(old.start) });
+        }
+        self.resize(number, len);
+        let record = &mut self.records[old.start..][..len];
+        assert!(slot.value.kept_len == 0 || key_range(record).start == key_offset, "an append keeps the lease");
+        record[..key_offset].copy_from_slice(&header(key, slot)[..key_offset]);
+        record[key_offset..][..key.len()].copy_from_slice(key);
+        record[len - slot.value.added.len()..].copy_from_slice(slot.value.added);
+        true
+    }
+
+    /// Adds a record after all others. Returns false, and changes nothing, if the leaf would be too long.
+    #[inline(always)]
+    pub(crate) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
+        let (offset, key_offset) = (self.records.len(), key_offset(slot.lease.is_some()));
+        let total = offset + key_offset + key.len() + slot.value.len();
+        if offset > 0 && total > LEAF_LEN_MAX {
+            return false;
+        }
+        self.reserve_total(total);
+        self.places.push(Place { key_hash: key_hash(key), offset: to_u16(offset) });
+        self.records.extend_from_slice(&header(key, slot)[..key_offset]);
+        self.records.extend_from_slice(key);
+        self.records.extend_from_slice(slot.value);
+        true
+    }
+
+    /// Frees the spare memory of this full leaf. Returns an empty one with room for the same records, since the next are often alike.
+    pub(crate) fn begin_next(&mut self) -> Leaf {
+        self.shrink_to_fit();
+        let len = if self.count() > 1 { self.records.len() } else { 0 }; // a single record gets its exact length when it is added
+        Leaf { places: Vec::with_capacity(self.count()), records: Vec::with_capacity(len) }
+    }
+
+    pub(crate) fn remove(&mut self, number: usize) {
+        self.resize(number, 0);
+        self.places.remove(number);
+        self.places.shrink_to(2 * self.count());
+    }
+
+    /// Moves the records from this one on to a new leaf.
+    pub(crate) fn split_off(&mut self, number: usize) -> Leaf {
+        if number == 0 {
+            return std::mem::take(self); // its only value may be long
+        }
+        let offset = self.offset(number);
+        let mut right = Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
+        right.places.iter_mut().for_each(|place| place.offset -= to_u16(offset));
+        self.shrink_to_fit();
+        right
+    }
+
+    fn shrink_to_fit(&mut self) {
+        self.places.shrink_to_fit();
+        self.records.shrink_to_fit();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn allocated_len(&self) -> usize {
+        self.records.capacity() + self.places.capacity() * size_of::<Place>()
+    }
+
+    /// Changes the length of a record at its end, and moves the later ones.
+    fn resize(&mut self, number: usize, len: usize) {
+        let (old, old_total) = (self.range(Ok(number)), self.records.len());
+        if len == old.len() {
+            return;
+        }
+        let total = old_total - old.len() + len;
+        self.reserve_total(total);
+        self.records.resize(total.max(old_total), 0);
+        self.records.copy_within(old.end..old_total, old.start + len);
+        self.records.truncate(total);
+        if total < old_total && self.records.capacity() > total + total / 4 {
+            self.records.shrink_to_fit();
+        }
+        for place in &mut self.places[number + 1..] {
+            place.offset = to_u16(usize::from(place.offset) + len - old.len());
+        }
+    }
+
+    /// Makes room for `total` bytes of records. By default the capacity would double, and much of the memory would be empty.
+    #[inline(always)]
+    fn reserve_total(&mut self, total: usize) {
+        if self.records.capacity() < total {
+            self.records.reserve_exact((total - self.records.len()).max(self.records.len() / 8));
+        }
+    }
+
+    /// The bytes of a record; none for a missing one.
+    fn range(&self, search: Search) -> Range<usize> {
+        let (Ok(number) | Err(number)) = search;
+        self.offset(number)..self.offset(number + usize::from(search.is_ok()))
+    }
+
+    fn offset(&self, number: usize) -> usize {
+        self.places.get(number).map_or(self.records.len(), |place| place.offset.into())
+    }
+
+    fn key_at(&self, place: Place) -> &[u8] {
+        let record = &self.records[place.offset.into()..];
+        &record[key_range(record)]
+    }
+}
+
+/// The fields before the key. Without a lease, only the beginning counts.
+fn header<V>(key: &[u8], slot: &Slot<V>) -> [u8; LEASED_KEY_OFFSET] {
+    let mut header = [0; LEASED_KEY_OFFSET];
+    LE::write_u32(&mut header, u32::try_from(2 * key.len()).expect("at most KEY_LEN_MAX") + u32::from(slot.lease.is_some()));
+    LE::write_u32(&mut header[CHECKSUM_OFFSET..], slot.checksum);
+    LE::write_u64(&mut header[VERSION_OFFSET..], slot.version);
+    LE::write_u64(&mut header[MODIFIED_OFFSET..], slot.modified.0);
+    LE::write_u64(&mut header[LEASE_OFFSET..], slot.lease.map_or(0, |lease| lease.0.get()));
+    header
+}
+
+fn key_range(record: &[u8]) -> Range<usize> {
+    let first_field = LE::read_u32(record) as usize;
+    let start = key_offset(first_field % 2 == 1);
+    start..start + first_field / 2
+}
+
+fn key_offset(has_lease: bool) -> usize {
+    if has_lease { LEASED_KEY_OFFSET } else { LEASE_OFFSET }
+}
+
+fn key_hash(key: &[u8]) -> u16 {
+    (FixedState::default().hash_one(key) >> 48) as u16
+}
+
+fn to_u16(number: usize) -> u16 {
+    u16::try_from(number).expect("at most LEAF_LEN_MAX")
+}

@@ -1,0 +1,165 @@
+//! Divides all keys into ranges, with a value for each: the index of the map.
+//!
+//! The separators lie in sorted arrays, in two levels. So a search touches little memory, and an insert moves few separators. A full group is split and an empty one
+//! is removed. Groups are never merged.
+
+use crate::state::map::key::Key;
+use crate::state::map::sorted_keys::{SortedKeys, remove_and_shrink};
+
+/// A longer group is split. With 8 KiB per leaf, a GiB of data has some 2,000 groups.
+const GROUP_LEN_MAX: usize = if cfg!(test) { 4 } else { 128 };
+
+/// Each separator ends a range and begins the next.
+pub(crate) struct Separators<V> {
+    groups: Group<Group<V>>,
+}
+
+/// A node of the index: n separators and n + 1 values.
+struct Group<V> {
+    separators: SortedKeys,
+    values: Vec<V>,
+}
+
+/// Where a range is in the index. It is valid until the next insert or removal.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct RangeId {
+    group: usize,
+    number: usize,
+}
+
+impl RangeId {
+    pub(crate) fn is_first(self) -> bool {
+        self == RangeId::default()
+    }
+}
+
+impl<V> Separators<V> {
+    /// One range of all keys.
+    pub(crate) fn new(value: V) -> Separators<V> {
+        Separators { groups: Group::new(Group::new(value)) }
+    }
+
+    /// The range of a key.
+    pub(crate) fn find(&self, key: &[u8]) -> RangeId {
+        let group = self.groups.separators.count_up_to(key);
+        RangeId { group, number: self.groups.values[group].separators.count_up_to(key) }
+    }
+
+    pub(crate) fn last(&self) -> RangeId {
+        let group = self.groups.values.len() - 1;
+        RangeId { group, number: self.groups.values[group].values.len() - 1 }
+    }
+
+    /// Where a range begins. The first begins with the empty key.
+    pub(crate) fn separator(&self, range: RangeId) -> &[u8] {
+        self.groups.values[range.group].separator(range.number).or(self.groups.separator(range.group)).unwrap_or_default()
+    }
+
+    pub(crate) fn value(&self, range: RangeId) -> &V {
+        &self.groups.values[range.group].values[range.number]
+    }
+
+    pub(crate) fn value_mut(&mut self, range: RangeId) -> &mut V {
+        &mut self.groups.values[range.group].values[range.number]
+    }
+
+    /// The values of this range and all later ones.
+    pub(crate) fn values_from(&self, range: RangeId) -> impl Iterator<Item = &V> {
+        self.groups.values[range.group..].iter().flat_map(|group| &group.values).skip(range.number)
+    }
+
+    /// Divides a range: its keys from `separator` on get `value`.
+    pub(crate) fn insert_after(&mut self, range: RangeId, separator: Key, value: V) {
+        let group = &mut self.groups.values[range.group];
+        group.insert_after(range.number, separator, value);
+        if group.values.len() > GROUP_LEN_MAX {
+            let (separator, right) = group.split();
+            self.groups.insert_after(range.group, separator, right);
+        }
+    }
+
+    /// Joins a range to the one before it, and returns its value. The first range cannot be removed.
+    pub(crate) fn remove(&mut self, range: RangeId) -> V {
+        let group = &mut self.groups.values[range.group];
+        if range.number > 0 {
+            return group.remove(range.number - 1, range.number).1;
+        }
+        if group.values.len() == 1 {
+            return self.groups.remove(range.group - 1, range.group).1.values.remove(0);
+        }
+        let (next, value) = group.remove(0, 0);
+        self.groups.separators.replace(range.group - 1, next);
+        value
+    }
+
+    #[cfg(test)]
+    pub(crate) fn allocated_len(&self) -> usize {
+        self.groups.allocated_len() + self.groups.values.iter().map(Group::allocated_len).sum::<usize>()
+    }
+}
+
+impl<V> Group<V> {
+    fn new(value: V) -> Group<V> {
+        Group { separators: SortedKeys::default(), values: vec![value] }
+    }
+
+    /// The separator before value `number`. The first value has none.
+    fn separator(&self, number: usize) -> Option<&[u8]> {
+        Some(&self.separators.keys()[number.checked_sub(1)?])
+    }
+
+    fn insert_after(&mut self, number: usize, separator: Key, value: V) {
+        self.separators.insert(number, separator);
+        self.values.insert(number + 1, value);
+    }
+
+    fn remove(&mut self, separator: usize, value: usize) -> (Key, V) {
+        (self.separators.remove(separator), remove_and_shrink(&mut self.values, value))
+    }
+
+    /// Returns the second half, and the separator before it.
+    fn split(&mut self) -> (Key, Group<V>) {
+        let middle = self.values.len() / 2;
+        let ((separator, separators), values) = (self.separators.split_at(middle - 1), self.values.split_off(middle));
+        self.values.shrink_to_fit();
+        (separator, Group { separators, values })
+    }
+
+    #[cfg(test)]
+    fn allocated_len(&self) -> usize {
+        self.separators.allocated_len() + self.values.capacity() * size_of::<V>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn every_key_is_in_the_range_of_the_last_separator_that_is_not_greater(steps in vec((0..3, 1..60_u8, 1..30_usize), 0..300)) {
+            let (mut ranges, mut model) = (Separators::new(0), BTreeMap::from([(Vec::new(), 0)]));
+            for (step, (action, byte, len)) in (1..).zip(steps) {
+                let key = vec![byte; len];
+                let range = ranges.find(&key);
+                let (separator, value) = model.range(..=key.clone()).next_back().map(|(key, value)| (key.clone(), *value)).expect("the empty one");
+                assert_eq!(ranges.separator(range), separator);
+                assert!(ranges.values_from(range).eq(model.range(separator.clone()..).map(|(_, value)| value)));
+                if action == 0 && !range.is_first() {
+                    assert_eq!(ranges.remove(range), value);
+                    model.remove(&separator);
+                } else if separator < key {
+                    ranges.insert_after(range, key.clone().into(), step);
+                    model.insert(key, step);
+                }
+                assert_eq!(Some(ranges.value(ranges.last())), model.values().last());
+                assert!(ranges.groups.values.iter().all(|group| group.values.len() <= GROUP_LEN_MAX));
+            }
+        }
+    }
+}

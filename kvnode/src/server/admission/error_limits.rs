@@ -1,0 +1,80 @@
+//! Errors of unauthenticated connections, counted by address. An address with too many is blocked for a while.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use crate::server::limits::{GREETINGS_FAILED_MAX, SOURCES_MAX};
+
+pub(crate) struct ErrorLimits {
+    /// Tokens that no user has. They block nobody: a token cannot be guessed, and other clients may have the same address.
+    pub(crate) wrong_tokens: u64,
+    /// Connections that failed before their greeting, by `ListenerKind`.
+    pub(crate) greetings: [AddressErrors; 2],
+}
+
+impl Default for ErrorLimits {
+    fn default() -> ErrorLimits {
+        let errors = |max, period| AddressErrors { max, period, sources: BTreeMap::new() };
+        ErrorLimits { wrong_tokens: 0, greetings: [(); 2].map(|()| errors(GREETINGS_FAILED_MAX, Duration::from_secs(1))) }
+    }
+}
+
+/// Errors of one kind.
+pub(crate) struct AddressErrors {
+    /// An address with this many errors is blocked until `period` has passed since the first of them.
+    max: u32,
+    period: Duration,
+    sources: BTreeMap<IpAddr, (Instant, u32)>,
+}
+
+impl AddressErrors {
+    pub(crate) fn is_blocked(&self, source: IpAddr, now: Instant) -> bool {
+        let is_recent = |since: Instant| now.duration_since(since) < self.period;
+        self.sources.get(&source).is_some_and(|(since, count)| *count >= self.max && is_recent(*since))
+    }
+
+    pub(crate) fn add(&mut self, source: IpAddr, now: Instant) {
+        let AddressErrors { period, sources, .. } = self;
+        if sources.len() >= SOURCES_MAX {
+            sources.retain(|_, (since, _)| now.duration_since(*since) < *period);
+        }
+        if sources.len() >= SOURCES_MAX {
+            sources.clear(); // this many addresses are not a single attacker
+        }
+        let (since, count) = sources.entry(source).or_insert((now, 0));
+        if now.duration_since(*since) >= *period {
+            (*since, *count) = (now, 0);
+        }
+        *count += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_with_many_errors_is_blocked_for_a_while_and_others_are_not() {
+        let ([mut wrong, _], start) = (ErrorLimits::default().greetings, Instant::now());
+        let [guesser, other] = [1, 2].map(|last| IpAddr::from([127, 0, 0, last]));
+        for _ in 0..GREETINGS_FAILED_MAX {
+            assert!(!wrong.is_blocked(guesser, start));
+            wrong.add(guesser, start);
+        }
+        assert!(wrong.is_blocked(guesser, start) && !wrong.is_blocked(other, start));
+        let later = start + wrong.period;
+        assert!(!wrong.is_blocked(guesser, later));
+        wrong.add(guesser, later);
+        assert!(!wrong.is_blocked(guesser, later), "counted anew");
+    }
+
+    #[test]
+    fn the_memory_for_sources_is_limited() {
+        let ([mut wrong, _], start) = (ErrorLimits::default().greetings, Instant::now());
+        for number in 0..=SOURCES_MAX {
+            wrong.add(IpAddr::from(u32::try_from(number).unwrap().to_be_bytes()), start);
+        }
+        assert_eq!(wrong.sources.len(), 1);
+    }
+}

@@ -1,0 +1,262 @@
+//! The first frame in both directions: identifies the other side, and accepts or refuses it. A refusal is sent with its reason.
+
+use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::time::Instant;
+
+use raft::NodeId;
+use wire::limits::FRAME_BODY_LEN_MAX;
+use wire::{Hello, PeerHello, Purpose, Refused, RefusedReason};
+
+use super::listener::enable_keepalive;
+use crate::server::connection::{Client, CloseReason, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
+use crate::server::http::response::Response;
+use crate::server::limits::{REFUSAL_REPEATED, REFUSALS_MAX};
+use crate::server::network::client_id;
+use crate::server::stream::StreamEnd;
+use crate::server::{HTTP_LISTENER, Server};
+
+fn refuse(reason: RefusedReason, message: String) -> CloseReason {
+    CloseReason::Refuse(Refused { reason, message })
+}
+
+fn is_http(first: &[u8]) -> bool {
+    ["GET ", "PUT ", "POST ", "HEAD ", "DELETE "].iter().any(|method| first.starts_with(method.as_bytes()))
+}
+
+impl Server {
+    /// Call it when the state is loaded.
+    pub(crate) fn log_access(&self) {
+        // A new member does not know the users yet.
+        if !self.node.takes_tokens() && self.node.state().members.count() > 0 {
+            tracing::info!("there is no admin yet, so every client may read and write everything. See `kvcli help user`");
+        }
+    }
+
+    /// Waits for the greeting of an accepted connection.
+    pub(crate) fn read_hello(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
+        let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
+        let Some(kind) = connection.accepted_by else { return Ok(ReadStatus::Drained) };
+        let mut hello = connection.hello.take().map(|hello| *hello);
+        let status = if hello.is_some() {
+            Ok(ReadStatus::More)
+        } else {
+            connection.read(&mut 0, |frame, _, _, _| {
+                hello = Some(wire::decode_hello(frame).map_err(|error| CloseReason::Refuse(Refused::unreadable(&error)))?);
+                Ok(ControlFlow::Break(()))
+            })
+        };
+        if status.is_err() && is_http(connection.stream.input.pending()) {
+            let elsewhere = self
+                .listeners
+                .get(HTTP_LISTENER.0)
+                .map_or("start the node with --listen-http".to_owned(), |http| format!("use port {}", http.address.port()));
+            let whom = if kind == ListenerKind::Client { "kvcli" } else { "the nodes of the cluster" };
+            Response::text("400 Bad Request", format!("this port is for {whom}, not for HTTP: {elsewhere}")).write(
+                true,
+                true,
+                connection.stream.output.buffer(),
+            );
+            let (_, remote) = (connection.stream.send(now), connection.remote);
+            self.network.linger(key);
+            self.log_closed(remote, &CloseReason::Violation("it speaks HTTP at another port".to_owned()), now);
+            return Ok(ReadStatus::More);
+        }
+        let status = status?;
+        let waits = matches!(&hello, Some(Hello::Client { token, .. }) if kind == ListenerKind::Client && self.catches_up_for(key, token.as_ref(), now));
+        let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
+        if waits {
+            connection.hello = hello.map(Box::new);
+            return Ok(ReadStatus::Drained);
+        }
+        let has_tls = connection.stream.socket.is_encrypted();
+        match (hello, kind) {
+            (None, _) => return Ok(status),
+            (Some(Hello::Client { cluster_id, token }), ListenerKind::Client) => {
+                let (node, from) = (&mut self.node, (&connection.stream.socket, connection.remote));
+                let takes_tokens = node.takes_tokens();
+                let identify = |credentials| node.client_greeted(client_id(key), cluster_id, credentials);
+                let welcome = self.error_limits.check(from, token.as_ref(), takes_tokens, identify).map_err(CloseReason::Refuse)?;
+                let account = self.node.account(client_id(key));
+                let mut client = Client::new(&account, now);
+                client.move_to(&account, self.clients_max).map_err(CloseReason::Refuse)?;
+                self.admit(key, ConnectionState::Client(client), |out| wire::encode_welcome(&welcome, out));
+            }
+            (Some(Hello::Peer { cluster_id, purpose, peer }), ListenerKind::Peer) => {
+                if cluster_id != self.cluster_id && self.node.is_expected_by(&peer) {
+                    self.check_certificate(key, &peer.name, None)?;
+                    self.invited_by = Some((peer.peer_addr.clone(), peer.name.clone()));
+                }
+                self.node.check_cluster("node", cluster_id).map_err(CloseReason::Refuse)?;
+                self.check_certificate(key, &peer.name, Some(peer.node))?;
+                self.node.greeted(&peer).map_err(|refused| self.refuse_peer(peer.node, refused, now))?;
+                self.network.http_addrs.insert(peer.node, peer.http_addr.clone());
+                if !self.links.contains(peer.node) {
+                    self.update_members(now); // it has just become one, and waits for the leader
+                }
+                self.links.dial_now(peer.node, has_tls, now);
+                let answer = self.node.hello(None);
+                self.admit(key, ConnectionState::Peer { node: peer.node, purpose, heard: now, progress_sent: now }, |out| {
+                    wire::encode_peer_welcome(&answer, out)
+                });
+                // A peer that dials again has dropped the older connection.
+                if let Some(older) = self.network.accepted.insert((peer.node, purpose), key) {
+                    self.network.remove(older);
+                }
+            }
+            (Some(Hello::Join { name }), _) => {
+                self.check_certificate(key, &name, None)?;
+                let invitation = self.node.invite(&name).map_err(CloseReason::Refuse)?;
+                self.admit(key, ConnectionState::Closing { since: now }, |out| wire::encode_invitation(&invitation, out));
+            }
+            (Some(Hello::Client { .. }), ListenerKind::Peer) => {
+                let clients = self.listeners[0].address;
+                return Err(refuse(
+                    RefusedReason::NotHello,
+                    format!("this address is for the nodes of the cluster; clients connect to {clients}"),
+                ));
+            }
+            (Some(Hello::Peer { .. }), ListenerKind::Client) => {
+                let peers = self.listeners[1].address;
+                return Err(refuse(RefusedReason::NotHello, format!("this address is for clients; nodes connect to {peers}")));
+            }
+        }
+        Ok(ReadStatus::More)
+    }
+
+    fn admit(&mut self, key: ConnectionKey, state: ConnectionState, answer: impl FnOnce(&mut Vec<u8>)) {
+        if let Some(connection) = self.network.get_mut(key) {
+            if let ConnectionState::Peer { purpose, .. } = state {
+                connection.stream.size_for(purpose);
+            }
+            connection.state = state;
+            connection.greeting_slot = None;
+            connection.stream.input.set_body_len_max(FRAME_BODY_LEN_MAX);
+        }
+        self.network.write(key, answer);
+    }
+
+    /// Logs the disk id that the member joined with, to help an operator with two directories find the right one. The refused node is not told.
+    fn refuse_peer(&mut self, node: NodeId, refused: Refused, now: Instant) -> CloseReason {
+        if refused.reason == RefusedReason::WrongDisk
+            && let Some(disk_id) = self.node.disk_id_of(node)
+        {
+            let line = format!("{} joined with disk id {disk_id}", self.node.name_of(node));
+            if self.should_log(&line, now) {
+                tracing::warn!("{line}; a node with another disk id is refused");
+            }
+        }
+        CloseReason::Refuse(refused)
+    }
+
+    /// A dial has succeeded or failed.
+    pub(crate) fn finish_dial(&mut self, key: ConnectionKey, read_closed: bool, now: Instant) {
+        let Some(connection) = self.network.get_mut(key) else { return };
+        let ConnectionState::Dialled { peer, purpose, connected } = &mut connection.state else { return };
+        let socket = connection.stream.socket.tcp();
+        match socket.take_error() {
+            Ok(None) => {}
+            Ok(Some(error)) | Err(error) => return self.close(key, CloseReason::Stream(StreamEnd::Error(error)), now),
+        }
+        match socket.peer_addr() {
+            Ok(_) => {}
+            Err(error) if error.kind() == std::io::ErrorKind::NotConnected => return, // still on its way
+            Err(error) => return self.close(key, CloseReason::Stream(StreamEnd::Error(error)), now),
+        }
+        *connected = true;
+        let (peer, purpose) = (*peer, *purpose);
+        // Output is written once per turn, so Nagle's algorithm would only add delay.
+        let _ = socket.set_nodelay(true);
+        // Entries that arrive keep the other links to that peer from timing out, so a dead connection must be found by the kernel.
+        let _ = enable_keepalive(socket);
+        self.links.connected(peer, purpose, now);
+        let hello = Hello::Peer { cluster_id: self.cluster_id, purpose, peer: self.node.hello(Some(peer)) };
+        self.network.write(key, |out| wire::encode_hello(&hello, out));
+        // Data that came with the same event causes no other event.
+        if let Some(connection) = self.network.get_mut(key) {
+            (connection.stream.readable, connection.stream.read_closed) = (true, read_closed);
+        }
+        self.network.queue(key);
+    }
+
+    /// Waits for the answer to our greeting.
+    pub(crate) fn read_welcome(
+        &mut self,
+        key: ConnectionKey,
+        peer: NodeId,
+        purpose: Purpose,
+        now: Instant,
+    ) -> Result<ReadStatus, CloseReason> {
+        let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
+        let mut answer: Option<PeerHello> = None;
+        let status = connection.read(&mut 0, |frame, _, _, _| {
+            answer = Some(wire::decode_peer_welcome(frame)?.map_err(CloseReason::RefusedByPeer)?);
+            Ok(ControlFlow::Break(()))
+        })?;
+        let Some(answer) = answer else { return Ok(status) };
+        if answer.node != peer {
+            let message = format!("this connection was meant for node {}, and node {} answers", peer.0, answer.node.0);
+            return Err(refuse(RefusedReason::WrongNode, message));
+        }
+        self.node.greeted(&answer).map_err(|refused| self.refuse_peer(peer, refused, now))?;
+        self.network.http_addrs.insert(peer, answer.http_addr);
+        let event = self.links.greeted(peer, purpose, answer.incarnation, now);
+        self.handle_peer_event(peer, event);
+        self.network.open_route(peer, purpose, key);
+        self.node.link_opened(peer, purpose);
+        Ok(ReadStatus::More)
+    }
+
+    /// Sends a refusal, if that is the reason. Returns `None` if the connection stays open until the other side has had time to read it.
+    pub(crate) fn send_refusal(&mut self, key: ConnectionKey, reason: CloseReason, now: Instant) -> Option<CloseReason> {
+        let CloseReason::Refuse(refused) = &reason else { return Some(reason) };
+        let Some(connection) = self.network.get_mut(key) else { return Some(reason) };
+        if matches!(connection.state, ConnectionState::Client(_)) {
+            if !connection.has_not_greeted() || refused.reason != RefusedReason::Other {
+                // A greeted client has done nothing wrong: closing an idle connection needs no refusal.
+                return Some(reason);
+            }
+            // It speaks HTTP, and no TLS. If its certificate is refused, it has got an alert, and nothing else is sent.
+            let response = Response::text("400 Bad Request", "this address needs TLS, and a certificate or a token: use https://");
+            response.write(true, true, connection.stream.output.buffer());
+            let remote = connection.remote;
+            let _ = connection.stream.send(now);
+            self.network.linger(key);
+            self.log_closed(remote, &reason, now);
+            return None;
+        }
+        wire::encode_refused(refused, connection.stream.output.buffer());
+        // One small frame always fits into the kernel's empty buffer, unless the connection is broken.
+        let _ = connection.stream.send(now);
+        connection.stream.finish();
+        // These are closed at once.
+        if refused.reason == RefusedReason::TooManyConnections || matches!(connection.state, ConnectionState::Dialled { .. }) {
+            return Some(reason);
+        }
+        connection.state = ConnectionState::Closing { since: now };
+        let remote = connection.remote;
+        self.network.queue(key);
+        self.log_closed(remote, &reason, now);
+        None
+    }
+
+    /// Logs and counts why a connection was closed: once per reason, address and `REFUSAL_REPEATED`, since most refused clients retry.
+    pub(crate) fn log_closed(&mut self, remote: SocketAddr, reason: &CloseReason, now: Instant) {
+        self.refused_count += 1;
+        let line = format!("{}: {reason}", remote.ip());
+        if self.should_log(&line, now) && !self.closed_log.add(remote, reason, now) {
+            self.refusals.remove(&line); // the next one is logged
+        }
+    }
+
+    pub(crate) fn should_log(&mut self, what: &str, now: Instant) -> bool {
+        if self.refusals.get(what).is_some_and(|logged_at| now.duration_since(*logged_at) < REFUSAL_REPEATED) {
+            return false;
+        }
+        if self.refusals.len() >= REFUSALS_MAX {
+            self.refusals.clear();
+        }
+        self.refusals.insert(what.to_owned(), now);
+        true
+    }
+}

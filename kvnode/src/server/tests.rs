@@ -1,0 +1,219 @@
+//! Tests of the event loop on real sockets, turn by turn.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use address::Address;
+use data::RealDisk;
+use node::first_entry;
+use wire::limits::HELLO_BODY_LEN_MAX;
+
+use super::*;
+use crate::commands::init::wanted;
+use crate::commands::run::{Addresses, Started, start};
+use crate::config::flags::{Cluster, LogBytes, LogFormat, Tuning};
+
+/// A running node, the only member of its cluster.
+pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
+    let anywhere = || "127.0.0.1:0".parse::<Address>().unwrap();
+    let identity = wanted(&Cluster(vec![("n1".to_owned(), anywhere())]), "n1", "").unwrap();
+    data::init(&mut RealDisk::create(dir).unwrap(), &identity, &first_entry(&identity.members)).unwrap();
+    let addresses = Addresses {
+        listen_client: anywhere(),
+        listen_peer: anywhere(),
+        listen_http: Some(anywhere()),
+        advertise_client: None,
+        advertise_peer: None,
+        advertise_http: None,
+        seeds: Vec::new(),
+    };
+    let tuning = Tuning { max_log_bytes: Some(LogBytes::Above(1 << 20)), ..Tuning::default() };
+    let signals = Signals::block(crate::server::signals::OnHangup::Stop).unwrap();
+    match start(dir, &identity, &addresses, &tuning, signals, &Log::new(LogFormat::Text), |_| {}) {
+        Ok(Started::Running { server, .. }) => server,
+        _ => panic!("it does not start"),
+    }
+}
+
+/// Number of connections of a listener that were greeted or refused.
+fn greeted(server: &Server, kind: ListenerKind) -> usize {
+    let is_greeted =
+        |connection: &Connection| connection.accepted_by == Some(kind) && !matches!(connection.state, ConnectionState::Handshaking { .. });
+    server.network.iter().filter(|(_, connection)| is_greeted(connection)).count()
+}
+
+#[test]
+fn many_busy_clients_delay_neither_peers_nor_new_clients() {
+    const CROWD: usize = 30; // fewer than may greet from one address at once
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let mut events = Events::with_capacity(POLL_EVENTS_MAX);
+    let listeners = [ListenerKind::Client, ListenerKind::Peer];
+    let mut streams: Vec<TcpStream> = listeners
+        .iter()
+        .flat_map(|kind| [*kind; CROWD])
+        .map(|kind| TcpStream::connect(server.listeners[kind as usize].address).unwrap())
+        .collect();
+    while listeners.iter().any(|kind| server.network.count(*kind) < CROWD) {
+        server.turn(&mut events).unwrap();
+    }
+
+    // With no time for clients, a turn serves one client and all connections of the peers' listener.
+    server.network.slice = Duration::ZERO;
+    let mut hello = Vec::new();
+    wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
+    streams.iter_mut().for_each(|stream| stream.write_all(&hello).unwrap());
+    let mut turns = 0;
+    while greeted(&server, ListenerKind::Peer) < CROWD {
+        server.turn(&mut events).unwrap();
+        turns += 1;
+    }
+    let clients = greeted(&server, ListenerKind::Client);
+    assert!(clients <= turns, "{clients} clients in {turns} turns");
+    // Later turns answer all of them.
+    while greeted(&server, ListenerKind::Client) < CROWD || server.network.has_work() {
+        server.turn(&mut events).unwrap();
+    }
+
+    // The clients' listener is full now. One more client replaces the one that has been idle for longest.
+    server.clients_max = CROWD;
+    let longest = server
+        .network
+        .iter()
+        .filter(|(_, connection)| connection.accepted_by == Some(ListenerKind::Client))
+        .min_by_key(|(_, of)| of.idle_since());
+    let (longest, remote) = longest.map(|(key, connection)| (key, connection.remote)).unwrap();
+    let mut newest = TcpStream::connect(server.listeners[0].address).unwrap();
+    for _ in 0..1000 {
+        if server.network.get(longest).is_some() {
+            server.turn(&mut events).unwrap();
+        }
+    }
+    assert!(server.network.get(longest).is_none(), "it is still there");
+    newest.write_all(&hello).unwrap();
+    while greeted(&server, ListenerKind::Client) < CROWD {
+        server.turn(&mut events).unwrap();
+    }
+    let closed = streams.iter_mut().find(|stream| stream.local_addr().unwrap() == remote).unwrap();
+    let mut answer = Vec::new();
+    closed.read_to_end(&mut answer).unwrap();
+    let mut frames = wire::FrameBuffer::new(HELLO_BODY_LEN_MAX);
+    frames.push(&answer);
+    assert_eq!(frames.next().unwrap().map(|frame| frame.kind), Some(Kind::Welcome));
+    assert_eq!(frames.pending_len(), 0, "no refusal: it has done nothing wrong");
+
+    // After ten minutes only the client that waits for a reply is left.
+    while server.network.has_work() {
+        server.turn(&mut events).unwrap();
+    }
+    let waiting =
+        server.network.iter().find(|(_, connection)| connection.accepted_by == Some(ListenerKind::Client)).map(|(key, _)| key).unwrap();
+    let ConnectionState::Client(client) = &mut server.network.get_mut(waiting).unwrap().state else { panic!("all of them are clients") };
+    client.in_flight = 1;
+    server.close_timed_out(Instant::now() + limits::CLIENT_IDLE_MAX);
+    while server.network.has_work() {
+        server.turn(&mut events).unwrap();
+    }
+    assert!(server.network.count(ListenerKind::Client) == 1 && server.network.get(waiting).is_some());
+}
+
+const FULL: usize = limits::TURN_REQUEST_BYTES_MAX;
+
+/// Reads the clients in a turn that has taken `request_bytes` already. The node is not driven, so it answers nothing.
+fn read_clients(server: &mut Server, request_bytes: usize) {
+    server.take_events(&mut Events::with_capacity(POLL_EVENTS_MAX), Duration::ZERO).unwrap();
+    server.accept(Instant::now());
+    server.request_bytes = request_bytes;
+    server.network.slice = Duration::MAX;
+    server.read_ready(ListenerKind::Client, Instant::now());
+}
+
+fn full_turns_until(server: &mut Server, is_done: impl Fn(&Server) -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_done(server) {
+        assert!(Instant::now() < deadline, "full turns do not read the client");
+        read_clients(server, FULL);
+    }
+}
+
+/// Number of requests that were taken from each client.
+pub(crate) fn in_flight(server: &Server) -> Vec<u64> {
+    let of = |connection: &Connection| match &connection.state {
+        ConnectionState::Client(client) => Some(u64::from(client.in_flight)),
+        _ => None,
+    };
+    server.network.iter().filter_map(|(_, connection)| of(connection)).collect()
+}
+
+pub(crate) fn greeted_client(server: &mut Server) -> TcpStream {
+    let before = greeted(server, ListenerKind::Client);
+    let mut stream = TcpStream::connect(server.listeners[0].address).unwrap();
+    stream.set_nodelay(true).unwrap();
+    let mut hello = Vec::new();
+    wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
+    stream.write_all(&hello).unwrap();
+    full_turns_until(server, |server| greeted(server, ListenerKind::Client) > before);
+    stream
+}
+
+/// Connects a client that sends `count` gets at once. The server has taken the first.
+fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
+    let (mut stream, mut gets) = (greeted_client(server), Vec::new());
+    (1..=count).for_each(|id| wire::encode_request(id, &wire::Request::Get { key: &[b'k'; 100] }, &mut gets));
+    stream.write_all(&gets).unwrap();
+    full_turns_until(server, |server| !in_flight(server).contains(&0));
+    stream
+}
+
+#[test]
+fn full_turns_serve_a_short_pipeline_and_postpone_a_long_one() {
+    for (sent, expected) in [(3, 3), (32, 1)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut server = server(dir.path());
+        let _client = pipelining_client(&mut server, sent);
+        for _ in 0..sent {
+            read_clients(&mut server, FULL);
+        }
+        assert_eq!(in_flight(&server), [expected]);
+        read_clients(&mut server, 0);
+        assert_eq!(in_flight(&server), [sent]);
+    }
+}
+
+#[test]
+fn full_turns_serve_a_small_request_that_comes_in_pieces() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let (mut stream, mut get) = (greeted_client(&mut server), Vec::new());
+    wire::encode_request(1, &wire::Request::Get { key: &[b'k'; limits::LONG_PIPELINE_BYTES_MIN] }, &mut get);
+    let (first, last) = get.split_at(get.len() - 1);
+    stream.write_all(first).unwrap();
+    full_turns_until(&mut server, |server| server.network.iter().any(|(_, client)| client.stream.input.pending_len() == first.len()));
+    stream.write_all(last).unwrap();
+    full_turns_until(&mut server, |server| in_flight(server) == [1]);
+}
+
+#[test]
+fn full_turns_serve_a_small_http_request_behind_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let mut stream = TcpStream::connect(server.listeners[HTTP_LISTENER.0].address).unwrap();
+    let request = format!("GET /livez HTTP/1.1\r\nHost: n1\r\nPadding: {}\r\n\r\n", "p".repeat(limits::LONG_PIPELINE_BYTES_MIN));
+    stream.write_all(request.repeat(2).as_bytes()).unwrap();
+    let pending_len = |server: &Server| server.network.iter().map(|(_, client)| client.stream.input.pending_len()).sum::<usize>();
+    full_turns_until(&mut server, |server| pending_len(server) == request.len());
+    server.network.flush_all(); // the second request waits for the first response
+    read_clients(&mut server, FULL);
+    assert_eq!(pending_len(&server), 0);
+}
+
+#[test]
+fn clients_that_could_each_fill_every_turn_alternate() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let _clients = [(); 3].map(|()| pipelining_client(&mut server, 32));
+    for _ in 0..12 {
+        read_clients(&mut server, FULL - 1); // room for one request
+    }
+    assert_eq!(in_flight(&server), [5, 5, 5]);
+}

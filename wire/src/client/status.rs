@@ -1,0 +1,303 @@
+//! The status of a node. Later versions may add fields at the end, which a reader ignores if it does not know them. No field is ever moved, resized
+//! or removed.
+
+use raft::{ClusterId, Index, NodeId, Term};
+
+use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Version};
+use crate::command::level::ClusterLevel;
+use crate::command::member::MemberRole;
+
+encoded! {
+    /// The role of a node.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+    pub enum RoleName {
+        /// Follows a leader, or waits for one.
+        Follower = 1,
+        /// Asks for pre-votes.
+        PreCandidate = 2,
+        /// Asks for votes.
+        Candidate = 3,
+        /// Leads.
+        Leader = 4,
+        /// Receives the log, but does not vote.
+        Learner = 5,
+    }
+
+    /// The status of a node, as it sees itself.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct NodeStatus {
+        /// Its cluster.
+        pub cluster_id: ClusterId,
+        /// Its id.
+        pub id: NodeId,
+        /// Its name.
+        pub name: String as Name,
+        /// Its address for clients.
+        pub client_addr: String as Address,
+        /// Its address for peers.
+        pub peer_addr: String as Address,
+        /// Its role in the current term.
+        pub role: RoleName,
+        /// Whether it votes.
+        pub voter: bool,
+        /// The leader, which may be itself. `None`: unknown.
+        pub leader: Option<NodeId>,
+        /// Its term.
+        pub term: Term,
+        /// The first entry in its log.
+        pub first_log_index: Index,
+        /// The last entry of its log.
+        pub last_log_index: Index,
+        /// Entries up to here are committed.
+        pub commit_index: Index,
+        /// Entries up to here are applied.
+        pub applied_index: Index,
+        /// The last entry that its snapshot covers; 0 if there is none.
+        pub snapshot_index: Index,
+        /// Encoded length of the hard state and the entries after the snapshot, in bytes.
+        pub log_bytes: u64,
+        /// Length of the snapshot in bytes.
+        pub snapshot_bytes: u64,
+        /// Number of keys.
+        pub keys: u64,
+        /// Memory of keys and values in bytes.
+        pub data_bytes: u64,
+        /// Number of sessions.
+        pub sessions: u64,
+        /// Digest of the state at `digest_index`.
+        pub state_digest: u64,
+        /// The applied index that `state_digest` belongs to.
+        pub digest_index: Index,
+        /// Messages received from peers since the start.
+        pub peer_messages_received: u64,
+        /// Bytes sent to and received from peers since the start.
+        pub peer_bytes: u64,
+        /// 99th percentile of the duration of syncs in the last minutes, in microseconds.
+        pub fsync_us_p99: u64,
+        /// Time since the start in milliseconds.
+        pub uptime_ms: u64,
+        /// Its version.
+        pub version: String as Version,
+        /// Whether all first members have announced themselves. Until then the cluster does not serve.
+        pub formed: bool,
+        /// The members, as this node knows them.
+        pub members: Vec<MemberStatus>,
+        /// Whether its disk is full, so that it accepts no writes.
+        pub disk_full: bool,
+        /// Limit of the memory for keys and values in bytes. `None`: no limit.
+        pub max_data_bytes: Option<u64>,
+        /// The level of the cluster.
+        pub level: ClusterLevel,
+        /// The highest level that this program supports.
+        pub level_max: u16,
+        /// Why the other members refuse this node. Empty: they do not.
+        pub refused: String as Explanation,
+        /// `None`: its version does not tell.
+        pub setup: Option<NodeSetup> as Added,
+    }
+
+    /// The disk and the settings of a node.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct NodeSetup {
+        /// Free space on the disk with its data, in bytes. `None`: unknown.
+        pub disk_free_bytes: Option<u64>,
+        /// Its shortest election timeout in microseconds.
+        pub election_us: u64,
+        /// Its interval of heartbeats in microseconds.
+        pub heartbeat_us: u64,
+        /// Until when others accept its certificate, in seconds since 1970. 0: they refuse it. `None`: no TLS.
+        pub certificate_until_s: Option<u64>,
+        /// Whether its file system needs new space to overwrite a file.
+        pub copy_on_write: bool as Later<bool>,
+        /// The voters to which it has no connection.
+        pub unreached: Vec<NodeId> as Later<Vec<NodeId>>,
+        /// Time since it last finished to check all its files, in milliseconds. `None`: not since its start.
+        pub scrub_age_ms: Option<u64> as Later<Option<u64>>,
+        /// How often it has repaired its files in the last day, since its start.
+        pub repairs: u64 as Later<u64>,
+        /// The damage that it is repairing. Empty: none.
+        pub damage: String as Later<Explanation>,
+        /// Whether it has lost entries, and needs them from a leader.
+        pub refilling: bool as Later<bool>,
+        /// Whether lines have waited for seconds to be written to its audit log.
+        pub audit_stalled: bool as Later<bool>,
+        /// The settings that it was given, as `NAME=VALUE` or `NAME`, and always `listen-client`. Empty: its version does not tell.
+        pub settings: Vec<String> as Later<Vec<Explanation>>,
+    }
+
+    /// A member, as this node knows it.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct MemberStatus {
+        /// Its id.
+        pub id: NodeId,
+        /// Its name.
+        pub name: String as Name,
+        /// Its part in the cluster.
+        pub role: MemberRole,
+        /// Its address for clients. Empty: never announced.
+        pub client_addr: String as Address,
+        /// Its address for peers.
+        pub peer_addr: String as Address,
+        /// Whether it has announced its disk id.
+        pub announced: bool,
+    }
+}
+
+/// The last field of a status, which earlier versions do not have.
+struct Added;
+
+impl Field<'_, Option<NodeSetup>> for Added {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "`NodeSetup`, or nothing";
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Option<NodeSetup>, DecodeError> {
+        if reader.is_empty() { Ok(None) } else { NodeSetup::read(reader, what).map(Some) }
+    }
+
+    fn write(setup: &Option<NodeSetup>, out: &mut Vec<u8>) {
+        setup.iter().for_each(|setup| NodeSetup::write(setup, out));
+    }
+}
+
+impl NodeStatus {
+    /// The name and the value of each setting that the node was given. A switch has an empty value.
+    pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.setup.iter().flat_map(|setup| &setup.settings).map(|setting| setting.split_once('=').unwrap_or((setting, "")))
+    }
+
+    /// The value of one of these.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.settings().find(|(found, _)| *found == name).map(|(_, value)| value)
+    }
+
+    /// Appends the fields.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        NodeStatus::write(self, out);
+    }
+
+    /// Decodes the fields, and ignores those added by later versions.
+    pub fn decode(bytes: &[u8]) -> Result<NodeStatus, DecodeError> {
+        NodeStatus::read(&mut Reader::new(bytes), "status")
+    }
+}
+
+impl Field<'_> for Box<NodeStatus> {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "`NodeStatus`";
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Box<NodeStatus>, DecodeError> {
+        NodeStatus::read(reader, what).map(Box::new)
+    }
+
+    fn write(value: &Box<NodeStatus>, out: &mut Vec<u8>) {
+        value.encode(out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hex::hex;
+
+    fn status(role: RoleName) -> NodeStatus {
+        NodeStatus {
+            cluster_id: raft::ClusterId(1),
+            id: NodeId(2),
+            name: "n2".into(),
+            client_addr: "c:1".into(),
+            peer_addr: "p:22".into(),
+            role,
+            voter: true,
+            leader: Some(NodeId(3)),
+            term: Term(4),
+            first_log_index: Index(5),
+            last_log_index: Index(6),
+            commit_index: Index(7),
+            applied_index: Index(8),
+            snapshot_index: Index(9),
+            log_bytes: 10,
+            snapshot_bytes: 11,
+            keys: 12,
+            data_bytes: 13,
+            sessions: 14,
+            state_digest: 15,
+            digest_index: Index(16),
+            peer_messages_received: 17,
+            peer_bytes: 18,
+            fsync_us_p99: 19,
+            uptime_ms: 20,
+            version: "0.1.0".into(),
+            formed: false,
+            members: vec![MemberStatus {
+                id: NodeId(21),
+                name: "n".into(),
+                role: MemberRole::Voter,
+                client_addr: String::new(),
+                peer_addr: "p".into(),
+                announced: false,
+            }],
+            disk_full: true,
+            max_data_bytes: Some(22),
+            level: ClusterLevel { level: 1, version: "0.2.0".into(), pinned: Some(2) },
+            level_max: 3,
+            refused: "no".into(),
+            setup: Some(NodeSetup {
+                disk_free_bytes: Some(23),
+                election_us: 24,
+                heartbeat_us: 25,
+                certificate_until_s: Some(26),
+                scrub_age_ms: None,
+                repairs: 2,
+                damage: "x".into(),
+                refilling: true,
+                settings: vec!["y".into()],
+                copy_on_write: true,
+                unreached: vec![NodeId(27)],
+                audit_stalled: false,
+            }),
+        }
+    }
+
+    #[test]
+    fn status_bytes_are_fixed_for_ever() {
+        for (role, code) in [
+            (RoleName::Follower, "01"),
+            (RoleName::PreCandidate, "02"),
+            (RoleName::Candidate, "03"),
+            (RoleName::Leader, "04"),
+            (RoleName::Learner, "05"),
+        ] {
+            let counted: String = (4..=20).map(|n| format!("{n:02x}00000000000000 ")).collect(); // term to uptime
+            let bytes = format!(
+                "01000000000000000000000000000000 0200000000000000 0200 6e32 0300 633a31 0400 703a3232
+                {code} 01 01 0300000000000000 # role, voter, leader
+                {counted}
+                0500 302e312e30 00 0100 # version, formed, members
+                1500000000000000 0100 6e 01 0000 0100 70 00 01 01 1600000000000000
+                0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
+                01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 1b00000000000000 # setup
+                00 0200000000000000 0100 78 01 00 0100 0100 79 # scrub, repairs, damage, refilling, audit, settings"
+            );
+            let mut out = Vec::new();
+            status(role).encode(&mut out);
+            assert_eq!(out, hex(&bytes));
+            assert_eq!(NodeStatus::decode(&out), Ok(status(role)));
+            let mut frame = Vec::new();
+            crate::encode_reply(7, &crate::Reply::Status(Box::new(status(role))), &mut frame);
+            assert_eq!(frame[crate::FRAME_HEADER_LEN..], [hex("0700000000000000 03"), out].concat());
+        }
+    }
+
+    #[test]
+    fn fields_of_a_later_version_are_ignored() {
+        let mut bytes = Vec::new();
+        status(RoleName::Leader).encode(&mut bytes);
+        let earlier = bytes.len() - 64; // without the setup
+        for len in (0..bytes.len()).filter(|len| ![0, 34, 35, 45, 46, 54, 57, 58, 59].map(|known| earlier + known).contains(len)) {
+            assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
+        }
+        assert_eq!(NodeStatus::decode(&bytes[..earlier]), Ok(NodeStatus { setup: None, ..status(RoleName::Leader) }));
+        bytes.extend_from_slice(b"and more");
+        assert_eq!(NodeStatus::decode(&bytes), Ok(status(RoleName::Leader)));
+    }
+}

@@ -1,0 +1,104 @@
+//! An operation that owns its keys and values, for a call that outlives the statement that made it.
+
+use std::fmt;
+
+use crate::client::reasons::RejectedReason;
+use crate::codec::{Field, decode};
+use crate::command::{COMMAND_VERSION, CallId, Op, SHORT_COMMAND_LEN};
+use crate::limits::FRAME_BODY_LEN_MAX;
+
+/// The code of `Command::Write`.
+const WRITE: u8 = 1;
+
+/// An encoded [`Op`], valid or not.
+#[derive(Clone, PartialEq, Eq)]
+pub struct OwnedOp {
+    bytes: Vec<u8>,
+    /// Found before encoding: an invalid operation may have no encoding, or one that is decoded as something else.
+    validity: Result<(), RejectedReason>,
+}
+
+impl From<Op<'_>> for OwnedOp {
+    fn from(op: Op<'_>) -> OwnedOp {
+        let (mut bytes, validity) = (Vec::with_capacity(SHORT_COMMAND_LEN), op.validate());
+        // An invalid write of one key needs its bytes, too: the resume token of a load may have their checksum.
+        if validity.is_ok() || op.key().is_some() && Op::longest_bytes(&op) <= FRAME_BODY_LEN_MAX {
+            op.encode(&mut bytes);
+        }
+        OwnedOp { bytes, validity }
+    }
+}
+
+impl OwnedOp {
+    /// The result of [`Op::validate`].
+    pub fn validate(&self) -> Result<(), RejectedReason> {
+        self.validity
+    }
+
+    /// The same, borrowed. `None`: a node would reject it.
+    pub fn borrow(&self) -> Option<Op<'_>> {
+        self.validity.ok().and_then(|()| decode(&self.bytes).ok())
+    }
+
+    /// The checksum of its encoding.
+    pub fn checksum(&self) -> u32 {
+        crc32c::crc32c(&self.bytes)
+    }
+
+    /// Appends the same bytes as `encode_write`.
+    pub(crate) fn encode_write(&self, call: &CallId, out: &mut Vec<u8>) {
+        out.extend([COMMAND_VERSION, WRITE]);
+        CallId::write(call, out);
+        out.extend_from_slice(&self.bytes);
+    }
+}
+
+impl fmt::Debug for OwnedOp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.borrow() {
+            Some(op) => op.fmt(f),
+            None => write!(f, "Invalid({:?})", self.validity.err()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::Index;
+
+    use super::*;
+    use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
+    use crate::{KeyWrite, LeaseOp, OwnedTransaction, Request, SessionId, UserOp, encode_request, encode_write, encode_write_request};
+
+    #[test]
+    fn an_owned_operation_has_the_request_and_the_checksum_of_the_borrowed_one() {
+        let call = CallId { session: SessionId(1), birth_index: Index(2), seq: 4, first_unanswered: 3 };
+        for key in [b"k".as_slice(), &vec![0; KEY_LEN_MAX + 1]] {
+            let op = Op::Put { key, value: b"v" };
+            let owned = OwnedOp::from(op);
+            let [mut bytes, mut command, mut expected, mut request] = [const { Vec::new() }; 4];
+            op.encode(&mut bytes);
+            encode_write(&call, &op, &mut command);
+            encode_request(7, &Request::Write { command: &command }, &mut expected);
+            encode_write_request(7, &call, &owned, &mut request);
+            assert_eq!((request, owned.checksum()), (expected, crate::checksum(&bytes)));
+            assert_eq!(owned.borrow(), op.validate().ok().map(|()| op));
+        }
+    }
+
+    #[test]
+    fn an_invalid_operation_keeps_its_reason_even_if_it_cannot_be_encoded() {
+        let mut uncountable = OwnedTransaction::default();
+        (0..=u16::MAX).for_each(|_| uncountable.write(KeyWrite::Delete { key: b"k" }));
+        for (op, reason) in [
+            (Op::Delete { key: b"" }, RejectedReason::KeyEmpty),
+            (Op::Put { key: b"k", value: &vec![0; FRAME_BODY_LEN_MAX + 1] }, RejectedReason::ValueTooLong),
+            (Op::Lease(LeaseOp::Grant { ttl_ms: 0 }), RejectedReason::Ttl),
+            (Op::Transaction(uncountable.borrow()), RejectedReason::TooLarge),
+            (Op::User(UserOp::Remove { name: &"n".repeat(NAME_LEN_MAX + 1) }), RejectedReason::TooLarge),
+        ] {
+            let owned = OwnedOp::from(op);
+            assert_eq!((owned.validate(), owned.borrow()), (Err(reason), None));
+        }
+    }
+}

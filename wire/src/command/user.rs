@@ -1,0 +1,283 @@
+//! Users, and what each may do with which keys.
+
+use std::fmt;
+
+use sha2::{Digest as _, Sha256};
+
+use crate::client::reasons::RejectedReason;
+use crate::codec::{DecodeError, Field, Many, Name, Reader, Secret};
+use crate::command::key::{prefix_end, prefixes_of};
+use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
+
+/// The secret of a user. It travels in greetings only; the cluster keeps its hash.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AccessToken(pub String);
+
+/// SHA-256 of an `AccessToken`. Tokens are random, so their hash needs no salt, and the time that it takes to look one up says nothing about a token.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct TokenHash(pub [u8; 32]);
+
+impl AccessToken {
+    /// What the cluster keeps.
+    pub fn hash(&self) -> TokenHash {
+        TokenHash(Sha256::digest(&self.0).into())
+    }
+}
+
+impl fmt::Debug for AccessToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("AccessToken")
+    }
+}
+
+impl Field<'_> for AccessToken {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "token";
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<AccessToken, DecodeError> {
+        Secret::read(reader, what).map(AccessToken)
+    }
+
+    fn write(value: &AccessToken, out: &mut Vec<u8>) {
+        Secret::write(&value.0, out);
+    }
+}
+
+impl Field<'_> for TokenHash {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "32";
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<TokenHash, DecodeError> {
+        let bytes = reader.take(what, size_of::<TokenHash>())?;
+        Ok(TokenHash(bytes.try_into().expect("as long as requested")))
+    }
+
+    fn write(value: &TokenHash, out: &mut Vec<u8>) {
+        out.extend_from_slice(&value.0);
+    }
+}
+
+/// Up to one token has the bytes of an optional one, which programs below level 4 expect.
+struct Tokens;
+
+impl Field<'_, Vec<TokenHash>> for Tokens {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "count 1, then that many 32";
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Vec<TokenHash>, DecodeError> {
+        (0..reader.u8(what)?).map(|_| TokenHash::read(reader, what)).collect()
+    }
+
+    fn write(tokens: &Vec<TokenHash>, out: &mut Vec<u8>) {
+        out.push(u8::try_from(tokens.len()).expect("TOKENS_MAX fits"));
+        tokens.iter().for_each(|token| TokenHash::write(token, out));
+    }
+}
+
+encoded! {
+    /// Changes the users.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum UserOp<'a> {
+        /// Adds a user without a token and without roles.
+        Add {
+            /// The name, which no user has.
+            name: &'a str as Name,
+        } = 1,
+        /// Removes a user.
+        Remove {
+            /// Its name.
+            name: &'a str as Name,
+        } = 2,
+        /// Gives a user a role.
+        Grant {
+            /// Its name.
+            name: &'a str as Name,
+            /// The role.
+            role: Role,
+            /// For the keys that begin like this. Empty: all keys.
+            prefix: &'a [u8],
+        } = 3,
+        /// Takes a role from a user.
+        Revoke {
+            /// Its name.
+            name: &'a str as Name,
+            /// The role.
+            role: Role,
+            /// As when it was granted.
+            prefix: &'a [u8],
+        } = 4,
+        /// Gives a user a token, and ends all its others.
+        SetToken {
+            /// Its name.
+            name: &'a str as Name,
+            /// The hash of the token.
+            token: TokenHash,
+        } = 5,
+        /// Gives a user one more token. It exists from level 4 on.
+        AddToken {
+            /// Its name.
+            name: &'a str as Name,
+            /// The hash of the token.
+            token: TokenHash,
+        } = 6,
+        /// Ends all tokens of a user but the newest. It exists from level 4 on.
+        RevokeTokens {
+            /// Its name.
+            name: &'a str as Name,
+        } = 7,
+    }
+
+    /// What a user may do with some keys. Each role includes the ones before it.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    pub enum Role {
+        /// Reads and watches them.
+        Read = 1,
+        /// Writes them.
+        Write = 2,
+        /// Gives and takes roles for them. For all keys: changes users, members and the level, too.
+        Admin = 3,
+    }
+
+    /// A role for some keys.
+    #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub struct Grant {
+        /// The role.
+        pub role: Role,
+        /// For the keys that begin like this. Empty: all keys.
+        pub prefix: Vec<u8>,
+    }
+
+    /// A user, in lists and snapshots.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct User {
+        /// Its name, as in its certificate.
+        pub name: String as Name,
+        /// The hashes of its tokens, the newest last.
+        pub tokens: Vec<TokenHash> as Tokens,
+        /// Its roles, in order.
+        pub grants: Vec<Grant> as Many,
+    }
+
+    /// Why the users were not changed.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+    pub enum UserError {
+        /// There is no such user.
+        NotFound = 1,
+        /// There is such a user already.
+        Exists = 2,
+        /// The user does not have this role.
+        NotGranted = 3,
+        /// It is the last admin of all keys: nobody could change the users any more.
+        LastAdmin = 4,
+        /// All users together would need more than `USERS_LEN_MAX` bytes, or the admin of a prefix has used its share of them.
+        TooMany = 5,
+        /// The user has `TOKENS_MAX` tokens.
+        TooManyTokens = 6,
+    }
+
+    /// How a client has identified itself. A token takes precedence over a certificate.
+    #[derive(Clone, PartialEq, Eq, Default, Debug)]
+    pub struct Credentials {
+        /// The user that its certificate names.
+        pub certificate: Option<String> as Option<Name>,
+        /// The hash of its token.
+        pub token: Option<TokenHash>,
+        /// Where it has connected from, `IP:PORT`.
+        pub from: String as Name,
+    }
+
+    /// The client of a write in the log.
+    #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+    pub struct Author<'a> {
+        /// Its user. Empty: there are no users.
+        pub user: &'a str as Name,
+        /// Its IP address, if the write may create a lease or a claim.
+        pub host: &'a str as Name,
+    }
+
+    /// Who has made a lease or a claim. Below level 4 all fields are empty.
+    #[derive(Clone, PartialEq, Eq, Default, Debug)]
+    pub struct Holder {
+        /// The user that owns it. Empty: there were no users.
+        pub user: String as Name,
+        /// The IP address of the client.
+        pub host: String as Name,
+        /// When it was made, in milliseconds of cluster time.
+        pub since_ms: u64,
+    }
+}
+
+impl<'a> UserOp<'a> {
+    /// The name of the user.
+    pub fn name(&self) -> &'a str {
+        match self {
+            UserOp::Add { name } | UserOp::Remove { name } | UserOp::SetToken { name, .. } => name,
+            UserOp::Grant { name, .. } | UserOp::Revoke { name, .. } | UserOp::AddToken { name, .. } | UserOp::RevokeTokens { name } => {
+                name
+            }
+        }
+    }
+
+    /// Only an admin of the keys that begin like this may do it.
+    pub fn prefix(&self) -> &'a [u8] {
+        match self {
+            UserOp::Grant { prefix, .. } | UserOp::Revoke { prefix, .. } => prefix,
+            UserOp::Add { .. }
+            | UserOp::Remove { .. }
+            | UserOp::SetToken { .. }
+            | UserOp::AddToken { .. }
+            | UserOp::RevokeTokens { .. } => b"",
+        }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
+        if self.prefix().len() > KEY_LEN_MAX {
+            return Err(RejectedReason::KeyTooLong);
+        }
+        if matches!(self, UserOp::Add { name: "" }) {
+            return Err(RejectedReason::KeyEmpty);
+        }
+        // Only a client meets a longer name: it cannot be encoded.
+        if self.name().len() > NAME_LEN_MAX { Err(RejectedReason::TooLarge) } else { Ok(()) }
+    }
+}
+
+impl Role {
+    /// As people write it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Read => "read",
+            Role::Write => "write",
+            Role::Admin => "admin",
+        }
+    }
+}
+
+impl User {
+    /// Whether a role allows this for the key, or for all keys that begin like this.
+    pub fn may(&self, role: Role, key: &[u8]) -> bool {
+        self.granted(role, key).next().is_some()
+    }
+
+    /// Whether it has this role, or a higher one, for any keys.
+    pub fn has_role(&self, role: Role) -> bool {
+        self.grants.last().is_some_and(|grant| role <= grant.role)
+    }
+
+    /// The prefixes of `key` for which it has this role or a higher one.
+    pub fn granted<'a>(&'a self, role: Role, key: &[u8]) -> impl Iterator<Item = &'a [u8]> {
+        [Role::Admin, Role::Write, Role::Read].into_iter().filter(move |held| role <= *held).flat_map(move |held| {
+            let floor = move |key: &[u8]| {
+                let end = self.grants.partition_point(|grant| (grant.role, &grant.prefix[..]) <= (held, key));
+                self.grants[..end].last().filter(|grant| grant.role == held).map(|grant| (&grant.prefix[..], ()))
+            };
+            prefixes_of(key, floor).map(|(prefix, ())| prefix)
+        })
+    }
+
+    /// Whether a role allows this for all keys of a range.
+    pub fn may_in_range(&self, role: Role, from: &[u8], to: Option<&[u8]>) -> bool {
+        let is_within = |prefix: &[u8]| prefix_end(prefix).is_none_or(|end| to.is_some_and(|to| *to <= *end));
+        self.granted(role, from).any(is_within)
+    }
+}

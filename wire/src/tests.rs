@@ -1,0 +1,208 @@
+//! Tests that docs/reference/protocol.md agrees with the code: its tables with the types, its numbers with `limits`, and its example with the output of the
+//! encoder. They fail if only one of them is changed, and print the expected text.
+
+use std::collections::BTreeSet;
+
+use raft::{ClusterId, Index, NodeId};
+
+use crate::codec::Field;
+use crate::hex::hex;
+use crate::*;
+
+const DOCUMENT: &str = include_str!("../../docs/reference/protocol.md");
+
+/// Modules whose tables are also in the document, with their number.
+const SOURCES: [(&str, &str, usize); 3] = [
+    ("codec.rs", include_str!("codec.rs"), 1),
+    ("frame.rs", include_str!("frame.rs"), 2),
+    ("raft/src/entry.rs", include_str!("../../raft/src/entry.rs"), 1),
+];
+
+/// `NotLeader`, `client_addr`: "not leader", "client address".
+pub(crate) fn words(name: &str) -> String {
+    let spaced: String = name.chars().flat_map(|c| c.is_uppercase().then_some(' ').into_iter().chain(c.to_lowercase())).collect();
+    spaced.trim_start().replace("_addr", " address").replace('_', " ")
+}
+
+/// Fields in one cell: `name: type`, or only one of them if both are the same.
+pub(crate) fn inline(fields: &[(&str, String)]) -> String {
+    let field = |(name, type_name): &(&str, String)| match words(name) {
+        name if name.ends_with(type_name) => name,
+        name if name.is_empty() => type_name.clone(),
+        name => format!("{name}: {type_name}"),
+    };
+    fields.iter().map(field).collect::<Vec<_>>().join(", ")
+}
+
+/// The tables in a text, as rows of cells without padding.
+fn tables<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Vec<Vec<&'a str>>> {
+    let lines: Vec<&str> = lines.map(str::trim).collect();
+    let rows = |table: &[&'a str]| {
+        let is_text = |line: &&&str| !line.starts_with("|--");
+        table.iter().filter(is_text).map(|line| line.split('|').map(str::trim).collect()).collect()
+    };
+    lines.split(|line| !line.starts_with('|')).filter(|table| !table.is_empty()).map(rows).collect()
+}
+
+/// The bytes of a named block.
+fn example(name: &str) -> Vec<u8> {
+    let (_, behind) = DOCUMENT.split_once(&format!("```hex {name}\n")).unwrap_or_else(|| panic!("no block {name:?}"));
+    hex(behind.split_once("```").expect("a block ends").0)
+}
+
+/// Compares the table of a type with the type, except for the column of meanings. Collects the types that it mentions.
+fn compare<'a, T: Field<'a>>(tables: &[Vec<Vec<&str>>], described: &mut BTreeSet<String>, mentioned: &mut BTreeSet<String>) {
+    let (name, mut expected) = (T::type_name(), T::rows());
+    if expected.iter().all(|row| row.last().is_some_and(String::is_empty)) {
+        expected.iter_mut().for_each(|row| row.truncate(2)); // a variant without fields
+    }
+    let table = tables.iter().find(|table| table[0].contains(&name.as_str())).unwrap_or_else(|| panic!("no table of {name}"));
+    let found: Vec<_> = table[1..].iter().map(|row| row[1..=expected[0].len()].to_vec()).collect();
+    assert_eq!(found, expected, "the table of {name}");
+    mentioned.extend(expected.concat().iter().flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(|name| format!("`{name}`")));
+    described.insert(name);
+}
+
+#[test]
+fn the_tables_match_the_types() {
+    let tables = tables(DOCUMENT.lines());
+    let (mut described, mut mentioned) = (BTreeSet::new(), BTreeSet::new());
+    macro_rules! compare {
+        ($($type:ty),* $(,)?) => { $(compare::<$type>(&tables, &mut described, &mut mentioned);)* };
+    }
+    compare!(
+        Hello,
+        Invitation,
+        MemberChange,
+        MemberRole,
+        ClusterLevel,
+        raft::Start,
+        Purpose,
+        PeerHello,
+        Welcome,
+        crate::Origin,
+        crate::BackupPart,
+        MemberAddress,
+        Refused,
+        RefusedReason,
+        Request<'_>,
+        Scan<'_>,
+        Watch<'_>
+    );
+    compare!(
+        Reply,
+        Written,
+        WriteOutcome,
+        Value,
+        Page,
+        Item,
+        Change,
+        ChangeKind,
+        BusyReason,
+        RejectedReason,
+        NodeStatus,
+        crate::client::status::NodeSetup,
+        RoleName,
+        MemberStatus
+    );
+    compare!(Command<'_>, CallId, Op<'_>, Expect<'_>, Announce, Member);
+    compare!(Transaction<'_>, command::transaction::Check<'_>, Condition<'_>, KeyWrite<'_>, client::WriteError);
+    compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
+    compare!(UserOp<'_>, Role, User, Grant, UserError, crate::Credentials, crate::Author<'_>, crate::Holder);
+    compare!(PeerFrame<'_>, raft::Message, raft::AppendOutcome, raft::ReadToken, raft::EntryId);
+    assert!(mentioned.is_subset(&described), "types without a table: {:?}", mentioned.difference(&described));
+}
+
+#[test]
+fn the_other_tables_match_the_module_documentation() {
+    let in_document = tables(DOCUMENT.lines());
+    for (module, source, count) in SOURCES {
+        let in_module = tables(source.lines().map_while(|line| line.strip_prefix("//!")));
+        assert_eq!(in_module.len(), count, "{module}");
+        for table in in_module {
+            assert!(in_document.contains(&table), "docs/reference/protocol.md lacks this table of {module}:\n{table:#?}");
+        }
+    }
+}
+
+#[test]
+fn the_limits_match_the_code() {
+    let source = include_str!("limits.rs");
+    let row = |name: &str, value: u64| {
+        assert!(source.contains(&format!("pub const {name}: ")), "{name}");
+        let found = DOCUMENT.lines().find(|line| line.starts_with(&format!("| `{name}` "))).unwrap_or_else(|| panic!("no row {name}"));
+        assert_eq!(found.split('|').nth(2).map(str::trim), Some(value.to_string().as_str()), "{name}");
+    };
+    macro_rules! rows {
+        ($($name:ident),*) => { $(row(stringify!($name), limits::$name as u64);)* };
+    }
+    rows!(
+        KEY_LEN_MAX,
+        VALUE_LEN_MAX,
+        COMMAND_LEN_MAX,
+        TOKENS_MAX,
+        CHANGED_VALUES_LEN_MAX,
+        HELLO_BODY_LEN_MAX,
+        WELCOME_BODY_LEN_MAX,
+        FRAME_BODY_LEN_MAX,
+        SESSION_WINDOW,
+        SESSIONS_MAX
+    );
+    rows!(
+        KEYS_MAX,
+        KEYS_LEN_MAX,
+        VALUES_LEN_MAX,
+        CHANGES_LEN_MAX,
+        TRANSACTION_LEN_MAX,
+        TTL_MS_MIN,
+        TTL_MS_MAX,
+        LEASES_PER_PAGE_MAX,
+        ENDED_PER_ENTRY_MAX,
+        SNAPSHOT_CHUNK_LEN_MAX,
+        MEMBERS_MAX,
+        NAME_LEN_MAX,
+        ADDRESS_LEN_MAX,
+        VERSION_LEN_MAX,
+        MESSAGE_LEN_MAX,
+        TOKEN_LEN_MAX,
+        USERS_LEN_MAX
+    );
+}
+
+#[test]
+fn the_example_matches_the_encoder() {
+    let mut out = Vec::new();
+    encode_hello(&Hello::Client { cluster_id: None, token: None }, &mut out);
+    assert_eq!(out, example("hello"));
+
+    let member = |id: u64| MemberAddress { id: NodeId(id), name: format!("n{id}"), client_addr: format!("10.0.0.{id}:7117") };
+    let welcome = Welcome {
+        origin: crate::Origin::Known(7),
+        cluster_id: ClusterId(0x5c8e_1f0b_7a3d_4926_b1e0_d7c4_938a_2f61),
+        node: NodeId(1),
+        applied_index: Index(17),
+        leader: Some(NodeId(2)),
+        members: (1..=3).map(member).collect(),
+        version: "0.1.0".into(),
+    };
+    out.clear();
+    encode_welcome(&welcome, &mut out);
+    assert_eq!(out, example("welcome"));
+
+    let session = SessionId(0x0f1e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
+    let call = CallId { session, birth_index: Index(17), seq: 1, first_unanswered: 1 };
+    let mut command = Vec::new();
+    encode_write(&call, &Op::Put { key: b"color", value: b"green" }, &mut command);
+    out.clear();
+    encode_request(42, &Request::Write { command: &command }, &mut out);
+    assert_eq!(out, example("put"));
+
+    let written = Written { outcome: WriteOutcome::Done, version: 1, position: Index(18) };
+    out.clear();
+    encode_reply(42, &Reply::Written(written), &mut out);
+    assert_eq!(out, example("written"));
+
+    out.clear();
+    encode_reply(42, &Reply::NotLeader { leader: Some(NodeId(2)), client_addr: "10.0.0.2:7117".into() }, &mut out);
+    assert_eq!(out, example("not leader"));
+}
