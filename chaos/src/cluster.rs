@@ -13,11 +13,9 @@
 mod damage; // damage that can be undone
 pub(crate) mod files; // damage to a node's files
 mod force; // faults in force
-mod in_force; // one active fault
 pub(crate) mod lock; // the lock on the directory
 pub(crate) mod node; // one process
 mod operator; // transfers of leadership, and members that leave and return
-mod options; // what to start
 mod record; // faults.jsonl
 mod recover; // a new cluster of one node
 
@@ -27,12 +25,11 @@ use std::time::{Duration, Instant};
 
 use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
 use fastrand::Rng;
+use force::InForce;
 use text::words::quote;
 
-use self::in_force::InForce;
 use self::lock::Lock;
 use self::node::Node;
-pub(crate) use self::options::Options;
 use self::record::Record;
 use crate::ending::{Ending, Failure};
 use crate::fault::target::Scene;
@@ -320,4 +317,28 @@ fn cannot_ask(error: clerk::ClerkError) -> Failure {
 pub(crate) fn best_backend() -> Backend {
     let tun = std::fs::OpenOptions::new().read(true).write(true).open(tun::DEVICE);
     if tun.is_ok() { Backend::Tun } else { Backend::Iptables }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Options {
+    /// The `kvnode` program; `None`: in the directory of this program, otherwise in `PATH`.
+    pub(crate) kvnode: Option<PathBuf>,
+    /// Another version of it: nodes that start again use the two by turns.
+    pub(crate) other_kvnode: Option<PathBuf>,
+    /// The directory for data, logs and records. It exists. Nodes continue with data that is there already.
+    pub(crate) dir: PathBuf,
+    pub(crate) nodes: usize,
+    pub(crate) clients: usize,
+    /// More arguments for `kvnode run`.
+    pub(crate) run_args: Vec<String>,
+    /// Without such arguments: whether every second node keeps a short log, so that snapshots are taken and sent.
+    pub(crate) short_logs: bool,
+    /// Whether nodes write a trace of the entries that they apply.
+    pub(crate) apply_traces: bool,
+    /// `None`: the best one that this host supports.
+    pub(crate) backend: Option<Backend>,
+    /// For the random choice of targets and packets.
+    pub(crate) seed: u64,
+    /// The origin of the times in records, which are in nanoseconds.
+    pub(crate) epoch: Instant,
 }

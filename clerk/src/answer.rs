@@ -3,8 +3,8 @@
 use raft::{Index, NodeId};
 use wire::{Change, ClaimState, LeaseStatus, LockClaim, NodeStatus, Page, User, Value, Written};
 
-use crate::core::ids::ConnectionId;
-use crate::listed::Listed;
+use crate::core::ConnectionId;
+use crate::lists::Listed;
 
 /// The result of a call that succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,7 +4,6 @@ use raft::Index;
 use wire::{MemberChange, Op, OwnedOp, RejectedReason};
 
 use crate::answer::Cursor;
-use crate::range::Range;
 
 /// A call: a write, a read, or a request to a single node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -130,5 +129,28 @@ impl Ask {
             Ask::GetMany { keys, .. } => wire::validate_keys(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>()),
             _ => Ok(()),
         }
+    }
+}
+
+/// The keys of a scan, in byte order. The default is all keys, linearizable.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Range {
+    /// The start of the range, included.
+    pub from: Vec<u8>,
+    /// The end of the range, excluded. `None`: no end.
+    pub to: Option<Vec<u8>>,
+    /// The maximum number of keys.
+    pub limit: Option<u64>,
+    /// Return no values.
+    pub keys_only: bool,
+    /// Read what any one node has applied, leader or not. The values may be old.
+    pub stale: bool,
+}
+
+impl Range {
+    /// All keys with this prefix.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Range {
+        let from = prefix.as_ref().to_vec();
+        Range { to: wire::prefix_end(&from), from, ..Range::default() }
     }
 }

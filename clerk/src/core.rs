@@ -19,7 +19,6 @@
 
 mod call; // one call in flight
 mod credentials; // the token of the user
-pub(crate) mod ids; // ids of connections and calls
 mod refresh; // keeps the members and the leader up to date
 mod servers; // known servers and their connections
 mod sessions; // sessions and sequence numbers, which make retries safe
@@ -43,17 +42,14 @@ use wire::{AccessToken, FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason
 
 use self::call::{Attempt, AttemptKind, Call, Phase};
 use self::credentials::Credentials;
-use self::ids::RequestId;
-pub use self::ids::{CallNumber, ConnectionId};
 use self::refresh::Refresh;
 use self::servers::{Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
 pub use self::timeouts::Timeouts;
 use self::timers::Timers;
 pub use crate::answer::{Answer, Cursor};
-use crate::ask::Ask;
+use crate::ask::{Ask, Range};
 use crate::error::ClerkError;
-use crate::range::Range;
 use crate::reason::{Reason, Tried};
 use crate::token::{Purpose, Token};
 
@@ -694,3 +690,14 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
     let all_shunned = servers.candidates().all(is_avoided);
     servers.candidates().filter(open).filter(|id| all_shunned || !is_avoided(*id)).min_by_key(|id| rank(*id))
 }
+
+/// Identifies a connection. Never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ConnectionId(pub u64);
+
+/// Identifies a call. Never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct CallNumber(pub u64);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct RequestId(pub(super) u64);

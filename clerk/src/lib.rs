@@ -11,18 +11,15 @@ pub mod core; // which server next, which retry is safe
 pub mod endpoint; // addresses of servers
 pub mod error; // errors of calls
 mod keep_alive; // acquires and renews a lock or lease
-mod listed; // holders of leases and claims
 mod lists; // lists that come in several replies
 pub mod namespace; // prefixes that separate users of a cluster
 pub mod overview; // the status of a whole cluster
-mod range; // a range of keys
 pub mod reason; // why a server did not help
 pub mod token; // settles a write of unknown outcome
 
 // Sockets and threads.
 mod driver; // a core on the caller's thread
 mod options; // settings
-mod token_file; // the secret of a user
 pub mod transport; // the sockets of cores
 
 // For applications.
@@ -33,7 +30,7 @@ pub use core::{CallNumber, Timeouts};
 
 pub use address::AddressError;
 pub use answer::{Answer, Cursor, Deleted, Incremented, Reading, StaleReading, Stored};
-pub use ask::Ask;
+pub use ask::{Ask, Range};
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use driver::Driver;
 pub use endpoint::{parse_endpoint, parse_endpoints};
@@ -53,16 +50,14 @@ pub use handle::watch::AsyncWatch;
 pub use handle::watch::{Follow, Update, Watch, WatchOptions};
 pub use handle::worker::Pending;
 pub use keep_alive::{KeepAlive, since_boot};
-pub use listed::Listed;
+pub use lists::Listed;
 pub use namespace::Namespace;
-pub use options::{DEFAULT_TIMEOUT, Options, new_core};
+pub use options::{DEFAULT_TIMEOUT, Options, new_core, read_token};
 pub use overview::{Overview, Verdict};
 pub use raft::{ClusterId, Index, NodeId, Term};
-pub use range::Range;
 pub use reason::{Reason, Tried};
 pub use tls::{Client as Tls, FileError as TlsError};
 pub use token::{Purpose, Token};
-pub use token_file::read_token;
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
 pub use wire::{

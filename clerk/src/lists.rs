@@ -1,12 +1,14 @@
 //! Lists that come in several replies.
 
+use std::ops::Deref;
+use std::time::Duration;
+
 use raft::Index;
-use wire::{LeaseStatus, LockClaim};
+use wire::{Holder, LeaseStatus, LockClaim};
 
 use crate::answer::Answer;
 use crate::ask::Ask;
 use crate::error::ClerkError;
-use crate::listed::Listed;
 
 pub(crate) async fn leases<F: Future<Output = Result<Answer, ClerkError>>>(
     mut call: impl FnMut(Ask) -> F,
@@ -37,5 +39,37 @@ pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
         };
         (from, after) = (end.name.clone(), end.token);
         all.extend(claims);
+    }
+}
+
+/// A lease or a claim, and who has made it. It dereferences to the former. A cluster below level 4 does not record the holder.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listed<T> {
+    /// The lease or the claim.
+    pub item: T,
+    /// The user that owns it. `None`: there were no users.
+    pub user: Option<String>,
+    /// The IP address from which its client has connected.
+    pub host: Option<String>,
+    /// The time since it was made, without the time in which all nodes were down.
+    pub age: Option<Duration>,
+}
+
+impl<T> Listed<T> {
+    pub(crate) fn all(items: Vec<T>, holders: Vec<Holder>, time_ms: u64) -> Vec<Listed<T>> {
+        let known = |text: String| Some(text).filter(|text| !text.is_empty());
+        let listed = |(item, holder): (T, Holder)| {
+            let age = (holder != Holder::default()).then(|| Duration::from_millis(time_ms.saturating_sub(holder.since_ms)));
+            Listed { item, user: known(holder.user), host: known(holder.host), age }
+        };
+        items.into_iter().zip(holders.into_iter().chain(std::iter::repeat_with(Holder::default))).map(listed).collect()
+    }
+}
+
+impl<T> Deref for Listed<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.item
     }
 }

@@ -4,7 +4,7 @@
 
 use wire::{Item, RejectedReason};
 
-use crate::range::Range;
+use crate::ask::Range;
 
 const SEPARATOR: u8 = b'/';
 

@@ -1,15 +1,16 @@
 //! The settings of a client.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft::ClusterId;
 use tls::Client as Tls;
+use wire::limits::TOKEN_LEN_MAX;
 use wire::{AccessToken, SessionId};
 
 use crate::core::{Core, CoreConfig, Timeouts};
 use crate::error::{ClerkError, local};
-use crate::token_file::read_token;
 
 /// The default timeout of a call.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,4 +76,12 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
         core.set_token_source(move || read_token(&path).ok());
     }
     Ok(core)
+}
+
+/// Reads a file that `kvcli user token` has written. Fails if it cannot be read, or holds anything but one word.
+pub fn read_token(path: &Path) -> io::Result<AccessToken> {
+    match std::fs::read_to_string(path)?.trim_end() {
+        token if (1..=TOKEN_LEN_MAX).contains(&token.len()) && !token.contains(char::is_whitespace) => Ok(AccessToken(token.to_owned())),
+        _ => Err(io::Error::other("it holds no token, which is one word, as `kvcli user token NAME` prints it")),
+    }
 }

@@ -4,7 +4,7 @@ use crc32c::{crc32c, crc32c_append};
 use raft::ClusterId;
 
 use crate::log::salt::Salt;
-use crate::log::segment_name::SegmentName;
+use crate::log::segment::SegmentName;
 
 /// CRC-32C of the cluster id and the numbers, little-endian: the seed of a checksum that is valid in one place only. Misplaced bytes, those of an
 /// earlier use of the same blocks, and those of another cluster do not pass.

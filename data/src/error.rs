@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use raft::{ClusterId, EntryId, Index};
 
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::SnapshotDamage;
 
 /// Why a data directory cannot be initialised.

@@ -4,7 +4,6 @@
 //! the unsynced changes of names, and either length. After a failed sync the sectors count as clean although the disk never got them, as on real
 //! systems: they stay visible until the next crash, and a later sync does not save them. All randomness comes from the seed passed to `crash`.
 
-mod crash_outcome;
 mod damage; // what a bad disk does to synced data // what a crash leaves of unsynced data
 
 use std::cell::{RefCell, RefMut};
@@ -14,7 +13,6 @@ use std::rc::Rc;
 
 use fastrand::Rng;
 
-use self::crash_outcome::CrashOutcome;
 pub use self::damage::Rot;
 use crate::disk::{Disk, File, SyncStatus, parent};
 use crate::limits::BLOCK_LEN;
@@ -725,4 +723,17 @@ impl File for FakeFile {
         state.held = Some(self.id);
         Ok(SyncStatus::Pending)
     }
+}
+
+/// What happens to unsynced sectors and names in a crash.
+pub(super) enum CrashOutcome<'a> {
+    /// All survives: only the process was killed.
+    Kept,
+    Gone,
+    /// Names survive, bytes do not.
+    Named,
+    /// Only this many bytes of the last write of each file survive.
+    Torn(u64),
+    /// Any part may survive.
+    Random(&'a mut Rng),
 }

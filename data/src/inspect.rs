@@ -12,8 +12,7 @@ use crate::limits::SEGMENT_LEN_MAX;
 use crate::log::batch::{
     BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from, {self},
 };
-use crate::log::segment::{HeaderError, SEGMENT_HEADER_LEN, SegmentHeader};
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{HeaderError, LOG_DIR, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 use crate::snapshot::files::{DAMAGED, load};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};
 

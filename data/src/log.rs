@@ -5,5 +5,4 @@ pub(crate) mod cache; // consecutive entries in memory
 pub(crate) mod free_segments; // files that wait to be recycled
 pub(crate) mod salt; // tells new batches from old bytes
 pub(crate) mod segment; // a file of batches
-pub(crate) mod segment_name; // names of segments
 pub(crate) mod spare; // the next segment, prepared in advance

@@ -50,8 +50,7 @@ use crate::log::batch::{
 };
 use crate::log::free_segments::{FreeSegments, without_suffix};
 use crate::log::salt::Salt;
-use crate::log::segment::{HeaderError, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{HeaderError, LOG_DIR, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len};
 use crate::log::spare::Spare;
 use crate::snapshot::files::{
     SnapshotFiles, Snapshots, {self},

@@ -28,8 +28,7 @@ use crate::log::batch::{
 };
 use crate::log::cache::Cache;
 use crate::log::free_segments::{FreeSegments, Recycling};
-use crate::log::segment::{Place, SEGMENT_HEADER_LEN, Segment, next_segment_len, segment_len};
-use crate::log::segment_name::SegmentName;
+use crate::log::segment::{Place, SEGMENT_HEADER_LEN, Segment, SegmentName, next_segment_len, segment_len};
 use crate::log::spare::Spare;
 use crate::recovery::{Recovered, Recovery, recover, recover_protected};
 use crate::snapshot::files::{Snapshots, is_no_space};

@@ -3,14 +3,12 @@
 
 pub(crate) mod end; // checks at the end of a run
 pub(crate) mod history; // the results of all calls, for the checker
-pub(crate) mod identity; // the identity of a write
 pub(crate) mod leases; // leases, and which keys go with them
 pub(crate) mod ledger; // all applied writes
 pub(crate) mod levels; // the level of the cluster
 mod logs; // log matching and leader completeness
 pub(crate) mod pages; // what scans must show
 mod promises; // messages between nodes, and replies to clients
-pub(crate) mod replies; // checks replies to clients against all disks
 pub(crate) mod watches; // judges the answers to watches
 
 use std::collections::BTreeMap;

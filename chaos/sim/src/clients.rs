@@ -1,15 +1,11 @@
 //! All who send requests: clerks, a hostile user and an operator.
 
 pub(crate) mod bank; // accounts, and transfers between them
-pub(crate) mod cache; // the memory of a client
 pub(crate) mod caches; // clients that read from memory
-pub(crate) mod clerk; // the state of clients and their calls
 pub(crate) mod clerks; // the actions and faults of clients
-pub(crate) mod connection; // the data in transit between a client and a node
 pub(crate) mod connections; // connections between clients and nodes
 pub(crate) mod contents; // the contents of keys and values
 pub(crate) mod follower; // clients that follow keys
 pub(crate) mod hostile; // a user who tries to harm the others
 pub(crate) mod operator; // requests of an operator
-pub(crate) mod pending_change;
 pub(crate) mod workload; // the calls of clients // how far a change of the members has come

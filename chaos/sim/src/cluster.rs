@@ -35,7 +35,7 @@ pub use self::disks::DiskCopy;
 pub use self::requests::RequestId;
 use crate::clients::workload::Workload;
 use crate::machine::disk::Process;
-use crate::network::traffic::Traffic;
+use crate::network::Traffic;
 use crate::plan::network::NetworkPlan;
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;

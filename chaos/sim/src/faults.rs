@@ -3,13 +3,11 @@
 
 pub(crate) mod damage; // bad disks, and whether they are repaired
 pub(crate) mod effects;
-pub(crate) mod former; // the cluster that was lost
 pub(crate) mod inject; // applies faults
 pub(crate) mod kind; // the kinds of faults
 pub(crate) mod lost_majority; // a new cluster after the loss of a majority
 pub(crate) mod moves; // machines that come back on other addresses
 pub(crate) mod recovery; // ends the faults: for a majority, then for all
-pub(crate) mod trigger; // faults that wait for a certain event
 mod words; // faults as text // counts the effects of faults
 
 use data::fake::Rot;

@@ -26,7 +26,7 @@ pub use faults::effects::{Effect, Effects};
 pub use faults::kind::FaultKind;
 pub use faults::{Cut, Fault, Moment, Planned, Target};
 pub use machine::view::NodeView;
-pub use network::traffic::Traffic;
+pub use network::Traffic;
 pub use plan::network::{LinkQuality, NetworkPlan};
 pub use plan::profile::{Profile, UnknownProfile};
 pub use plan::shrink::{Omissions, Shrunk, shrink};

@@ -19,8 +19,7 @@ use raft::{DiskId, EntryId, NodeId};
 
 use crate::faults::damage::Damage;
 use crate::network::addresses::Address;
-use crate::plan::stream::stream;
-use crate::plan::{DiskPlan, Plan};
+use crate::plan::{DiskPlan, Plan, stream};
 use crate::world::event::{Death, Event};
 
 pub(crate) struct Host {

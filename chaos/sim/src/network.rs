@@ -9,7 +9,6 @@
 pub(crate) mod addresses; // the addresses of machines
 pub(crate) mod links; // connections between nodes, opened and closed as the server does
 pub(crate) mod peers; // messages between nodes
-pub(crate) mod traffic; // counts messages and bytes between nodes
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -23,9 +22,8 @@ use node::link::LinkAction;
 use wire::Purpose;
 
 use crate::faults::kind::FaultKind;
-use crate::plan::Plan;
 use crate::plan::network::{LinkQuality, NetworkPlan};
-use crate::plan::stream::stream;
+use crate::plan::{Plan, stream};
 
 /// A message in transit.
 #[derive(Clone, Debug)]
@@ -417,4 +415,13 @@ pub(crate) enum Arrived {
     Cut,
     /// The connection is closed.
     TooLate,
+}
+
+/// Totals of all nodes.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Traffic {
+    /// Messages that are not replies.
+    pub requests: u64,
+    /// The bytes of all messages.
+    pub bytes: u64,
 }

@@ -8,7 +8,6 @@ pub(crate) mod network; // the quality of the links
 pub(crate) mod profile; // profiles: which faults a seed may draw
 pub(crate) mod schedule; // draws the faults of a plan
 pub(crate) mod shrink; // finds a smaller plan that fails in the same way
-pub(crate) mod stream; // independent random number streams
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,7 +19,6 @@ use node::link::LinkTimeouts;
 use node::{Bounds, LINK_OUTPUT_BYTES_MAX, MaxLogBytes};
 use profile::Profile;
 use schedule::Scope;
-use stream::stream;
 
 use crate::clients::workload::{Weights, Workload};
 use crate::faults::kind::FaultKind;
@@ -416,4 +414,10 @@ impl DiskPlan {
         let is_spike = self.spike_in > 0 && rng.u32(0..self.spike_in) == 0;
         rng.u64(self.sync_us_min..=if is_spike { self.spike_us_max } else { self.sync_us_max })
     }
+}
+
+/// The random numbers of this seed for one purpose.
+pub(crate) fn stream(seed: u64, purpose: &str) -> Rng {
+    let spread = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    Rng::with_seed(purpose.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, spread))
 }

@@ -2,7 +2,6 @@
 
 pub(crate) mod failure; // a violated rule, as a value
 pub(crate) mod reached; // counts rare paths
-pub(crate) mod seconds; // virtual time as text
 pub(crate) mod trace; // the events as text, and their digest
 pub(crate) mod words; // frames as short text
 

@@ -14,18 +14,16 @@ use wire::frame::FrameBuffer;
 use wire::limits::FRAME_BODY_LEN_MAX;
 
 use crate::checks::Checker;
-use crate::clients::clerk::Clerks;
+use crate::clients::clerks::Clerks;
 use crate::clients::hostile::Hostile;
-use crate::clients::pending_change::PendingChange;
+use crate::clients::operator::PendingChange;
 use crate::cluster::Conditions;
-use crate::faults::former::Former;
-use crate::faults::trigger::Triggers;
+use crate::faults::inject::Triggers;
+use crate::faults::lost_majority::Former;
 use crate::machine::Host;
-use crate::network::Network;
 use crate::network::addresses::{Address, Addresses};
-use crate::network::traffic::Traffic;
-use crate::plan::Plan;
-use crate::plan::stream::stream;
+use crate::network::{Network, Traffic};
+use crate::plan::{Plan, stream};
 use crate::report::Report;
 use crate::report::trace::Trace;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use nodes::{ProcessState, describe_exit};
 
-use super::options::Options;
+use crate::cluster::Options;
 use crate::ending::{Ending, Failure};
 use crate::here::is_stopped;
 use crate::host::processes::Processes;

@@ -15,12 +15,11 @@ use super::content::Memory;
 use super::thread::{BufferEvent, Call, Request, Thread, now_us};
 use super::upkeep::Upkeep;
 use crate::answer::{Answer, Reading};
-use crate::ask::Ask;
+use crate::ask::{Ask, Range};
 use crate::driver::Driver;
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
 use crate::handle::transaction::{Keys, Transaction, run_until_done};
-use crate::range::Range;
 use crate::transport::micros;
 
 /// Settings of a cache.

@@ -11,12 +11,11 @@ use wire::{Condition, Item, Op, OwnedTransaction, Page, WriteOutcome, limits};
 
 use super::upkeep::{Job, Upkeep};
 use crate::answer::Answer;
-use crate::ask::Ask;
+use crate::ask::{Ask, Range};
 use crate::core::CallNumber;
 use crate::driver::Driver;
 use crate::error::ClerkError;
 use crate::keep_alive::since_boot;
-use crate::range::Range;
 use crate::transport::micros;
 
 /// The longest interval between two checks of the clock: a timeout does not advance while the machine is suspended.

@@ -10,10 +10,9 @@ use wire::{ClaimState, Item, LeaseId, LeaseOp, LockOp, Op, Value, WriteOutcome};
 
 use super::content::{Claim, Content, Memory};
 use crate::answer::{Answer, Reading};
-use crate::ask::Ask;
+use crate::ask::{Ask, Range};
 use crate::backoff::Backoff;
 use crate::error::ClerkError;
-use crate::range::Range;
 use crate::transport::micros;
 
 /// The shortest pause before an unwanted claim is made again: the writer may write several keys. If most claims soon become unwanted, the pause grows.

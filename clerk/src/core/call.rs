@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::Index;
 
-use super::ids::RequestId;
 use super::servers::ServerId;
 use super::sessions::CallSlot;
 use super::timeouts::Timeouts;
 use crate::ask::Ask;
+use crate::core::RequestId;
 use crate::reason::Reason;
 use crate::token::Purpose;
 

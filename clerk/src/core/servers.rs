@@ -7,8 +7,8 @@ use wire::hello::MemberAddress;
 use wire::limits::MEMBERS_MAX;
 use wire::{AccessToken, FrameBuffer};
 
-use super::ids::ConnectionId;
 use super::timeouts::Timeouts;
+use crate::core::ConnectionId;
 use crate::reason::Reason;
 
 /// An address is forgotten after so many lists of members without it. A single list may come from a node that lags.

@@ -9,7 +9,7 @@ use super::sessions::CallSlot;
 use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
 use crate::ask::Ask;
 use crate::error::ClerkError;
-use crate::listed::Listed;
+use crate::lists::Listed;
 use crate::reason::Reason;
 use crate::token::{Purpose, Token};
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use super::call::Call;
-use super::ids::CallNumber;
 use super::timeouts::Timeouts;
+use crate::core::CallNumber;
 
 /// Has one entry for each unfinished call.
 #[derive(Debug, Default)]

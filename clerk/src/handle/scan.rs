@@ -9,12 +9,11 @@ use raft::Index;
 use wire::{Item, Page};
 
 use crate::answer::Cursor;
-use crate::ask::Ask;
+use crate::ask::{Ask, Range};
 use crate::error::ClerkError;
 use crate::handle::blocking::block_on;
 use crate::handle::worker::Pending;
 use crate::handle::{AsyncClerk, Clerk};
-use crate::range::Range;
 
 /// Iterates over keys and values in byte order, all as of one point in time.
 ///

@@ -8,14 +8,13 @@ use std::time::Duration;
 use raft::Index;
 use wire::{Change, Item, Page};
 
-use crate::ask::Ask;
+use crate::ask::{Ask, Range};
 use crate::backoff::Backoff;
 use crate::core::{Answer, Cursor};
 use crate::error::ClerkError;
 use crate::handle::blocking::{block_on, block_within};
 use crate::handle::worker::Pending;
 use crate::handle::{AsyncClerk, Clerk};
-use crate::range::Range;
 
 /// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;

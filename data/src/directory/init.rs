@@ -15,8 +15,7 @@ use crate::log::batch::{
     BatchFields, BatchKind, read_batches, {self},
 };
 use crate::log::salt::Salt;
-use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 use crate::snapshot::SNAPSHOT_DIR;
 
 /// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns. A crash before that leaves no identity, and the next

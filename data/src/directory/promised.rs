@@ -32,8 +32,7 @@ use crate::disk::{Disk, salvage};
 use crate::error::OpenError;
 use crate::limits::{BLOCK_LEN, PROMISED_LEN_MAX};
 use crate::log::salt::Salt;
-use crate::log::segment::SegmentHeader;
-use crate::log::segment_name::SegmentName;
+use crate::log::segment::{SegmentHeader, SegmentName};
 
 pub(crate) const PROMISED: [&str; 2] = ["promised", "promised.copy"];
 

@@ -19,7 +19,7 @@ use crate::directory::starts::STARTS;
 use crate::disk::{Disk, File, exists, remove_existing};
 use crate::error::InitError;
 use crate::log::free_segments::without_suffix;
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::files::DAMAGED;
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotEncoder, SnapshotMeta, parse_snapshot_name, snapshot_path};
 

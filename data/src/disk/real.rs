@@ -26,7 +26,7 @@ use crate::disk::direct::{
 };
 use crate::disk::write_buffer::WriteBuffer;
 use crate::disk::{Disk, File, write_zeros};
-use crate::log::segment_name::LOG_DIR;
+use crate::log::segment::LOG_DIR;
 use crate::snapshot::SNAPSHOT_DIR;
 
 /// Only the owner may read keys, values and the disk id.

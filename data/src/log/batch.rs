@@ -35,8 +35,7 @@ use crate::disk::nonzero_len;
 use crate::error::{BatchDamage, Inconsistency};
 use crate::limits::{BATCH_BODY_LEN_MAX, BLOCK_LEN};
 use crate::log::salt::Salt;
-use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
-use crate::log::segment_name::SegmentName;
+use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 
 pub const BATCH_HEADER_LEN: usize = 64;
 const TAG_OFFSET: usize = 60;

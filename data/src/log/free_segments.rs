@@ -7,7 +7,7 @@ use std::io;
 use crate::disk::garbage::Garbage;
 use crate::disk::{Disk, exists};
 use crate::log::salt::Salt;
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, SegmentName};
 
 /// Suffix of these files.
 const FREE: &str = ".free";

@@ -30,7 +30,7 @@
 //!
 //! Zeros after the size in the header are ignored: some file systems leave them after a power cut.
 
-use std::io;
+use std::{fmt, io};
 
 use crc32c::crc32c;
 use raft::ClusterId;
@@ -39,12 +39,11 @@ use crate::checksum::Seed;
 use crate::disk::{File, nonzero_len};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
-use crate::limits::{SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
+use crate::limits::{SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN, SEQUENCE_MAX};
 use crate::log::batch::{
     BatchFields, {self},
 };
 use crate::log::salt::Salt;
-use crate::log::segment_name::SegmentName;
 
 pub const SEGMENT_HEADER_LEN: usize = FILE_HEADER_LEN;
 const MAGIC: &[u8; 8] = b"kvraftsg";
@@ -195,6 +194,43 @@ pub(crate) fn next_segment_len(segment_len: u64, current_len: u64) -> u64 {
     segment_len.min(current_len.next_multiple_of(SEGMENT_LEN_MIN) * SEGMENT_GROWTH_MAX)
 }
 
+pub(crate) const LOG_DIR: &str = "log";
+
+/// The sequence number of a segment. It is displayed as its path in the data directory.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SegmentName(pub u64);
+
+impl SegmentName {
+    pub(crate) const FIRST: SegmentName = SegmentName(1);
+
+    pub(crate) fn next(self) -> SegmentName {
+        SegmentName(self.0 + 1)
+    }
+
+    pub(crate) fn prev(self) -> Option<SegmentName> {
+        (self > SegmentName::FIRST).then(|| SegmentName(self.0 - 1))
+    }
+
+    pub(crate) fn path(self) -> String {
+        self.to_string()
+    }
+
+    /// `None`: the file is not a segment.
+    pub(crate) fn parse(file_name: &str) -> Option<SegmentName> {
+        let digits = file_name.strip_suffix(".seg")?;
+        let sequence = u64::from_str_radix(digits, 16).ok().filter(|sequence| (1..=SEQUENCE_MAX).contains(sequence))?;
+        let name = SegmentName(sequence);
+        // Accept only the exact name: `1.seg` and `+000000000000001.seg` are not segments.
+        (name.path().strip_prefix("log/") == Some(file_name)).then_some(name)
+    }
+}
+
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{LOG_DIR}/{:016x}.seg", self.0)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -267,5 +303,16 @@ mod tests {
         }
         assert_eq!(lens, [64 << 10, 512 << 10, 4 << 20, 16 << 20]);
         assert_eq!(next_segment_len(4 << 10, 64 << 10), 4 << 10, "a small log has small segments at once");
+    }
+
+    #[test]
+    fn one_file_name_per_segment() {
+        const NAME: SegmentName = SegmentName(0x1f);
+        assert_eq!(NAME.path(), "log/000000000000001f.seg");
+        assert_eq!(SegmentName::parse("000000000000001f.seg"), Some(NAME));
+        let others = ["1f.seg", "000000000000001F.seg", "+00000000000001f.seg", "0000000000000000.seg", "ffffffffffffffff.seg", "x", ""];
+        for other in others {
+            assert_eq!(SegmentName::parse(other), None, "{other}");
+        }
     }
 }

@@ -10,8 +10,7 @@ use crate::disk::{Disk, File, create_anew, exists, never_retried, remove_existin
 use crate::limits::{LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
 use crate::log::free_segments::FreeSegments;
 use crate::log::salt::Salt;
-use crate::log::segment::{Segment, SegmentHeader};
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, Segment, SegmentHeader, SegmentName};
 
 /// The segment after the current one.
 #[derive(Debug)]

@@ -23,8 +23,7 @@ use crate::limits::{BLOCK_LEN, PROTECTED_SEGMENT_LEN_MIN, SEGMENT_LEN_MAX};
 use crate::log::batch::{BatchFields, BatchHeader, SegmentBatches, read_batches_from};
 use crate::log::free_segments::FreeSegments;
 use crate::log::salt::Salt;
-use crate::log::segment::{HeaderError, SEGMENT_HEADER_LEN, Segment, SegmentHeader, next_segment_len};
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{HeaderError, LOG_DIR, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len};
 use crate::log::spare::Spare;
 use crate::snapshot::files::{
     DAMAGED, SnapshotFiles, Snapshots, open_error, {self},

@@ -18,7 +18,7 @@ use crate::error::{OpenError, StoreError};
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
 use crate::log::batch::BatchFields;
 use crate::log::free_segments::Recycling;
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, files, snapshot_path};
 use crate::store::{HARD_STATE_LEN, Store, io_error};
 

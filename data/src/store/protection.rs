@@ -9,7 +9,7 @@ use crate::disk::remove_existing;
 use crate::error::StoreError;
 use crate::limits::{BLOCK_LEN, PROTECTED_SEGMENT_LEN_MIN};
 use crate::log::free_segments::FreeSegments;
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::files::{is_no_space, store_error};
 use crate::store::Store;
 

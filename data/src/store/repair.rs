@@ -13,7 +13,7 @@ use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, is_lost, salvage, salvage_file};
 use crate::error::StoreError;
 use crate::limits::{BLOCK_LEN, SCRUB_SLICE_LEN};
-use crate::log::segment_name::{LOG_DIR, SegmentName};
+use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::files::{is_no_space, store_error};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotDecoder, snapshot_path};
 use crate::store::Store;

@@ -9,8 +9,7 @@ use crate::checksum::Seed;
 use crate::error::{BatchDamage, Damage, OpenError};
 use crate::limits::SCRUB_SLICE_LEN;
 use crate::log::batch::{BATCH_HEADER_LEN, BatchHeader};
-use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
-use crate::log::segment_name::SegmentName;
+use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 use crate::snapshot::{SnapshotDecoder, snapshot_path};
 
 /// What is left of one pass.

@@ -1,18 +1,17 @@
 //! `kvcli backup`: saves the keys, users and leases of one point in time in a file, and checks such a file. The crate `backup` has the format.
 
-mod args; // its options
-
 use std::fs::File;
 use std::io::{
     IsTerminal as _, Write as _, {self},
 };
 use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use backup::{Summary, Writer};
+use clap::{Args, Subcommand};
 use clerk::{Answer, Ask, ClerkError, Driver, Item, Range};
 use serde::Serialize;
 use tempfile::NamedTempFile;
@@ -20,8 +19,6 @@ use text::Progress;
 use wire::image::KeyImage;
 use wire::{BackupPart, RejectedReason};
 
-pub(crate) use self::args::BackupArgs;
-use self::args::BackupCommand;
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::cli::Mode;
@@ -230,4 +227,26 @@ fn cannot_write(path: &Path, error: io::Error) -> Failure {
 
 pub(crate) fn shown(path: &Path) -> String {
     if path == "-" { "standard input".to_owned() } else { escape(path.as_os_str().as_bytes()) }
+}
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
+pub(crate) struct BackupArgs {
+    /// The new file. Only this user can read it. `-`: standard output.
+    #[arg(required = true)]
+    pub(crate) file: Option<PathBuf>,
+    /// Replace FILE if it exists.
+    #[arg(long)]
+    pub(crate) force: bool,
+    #[command(subcommand)]
+    pub(crate) command: Option<BackupCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum BackupCommand {
+    /// Check a backup, and print a summary. Exits 1 if it is damaged or incomplete. Needs no cluster.
+    Verify {
+        /// The backup. `-`: standard input.
+        file: PathBuf,
+    },
 }

@@ -5,26 +5,24 @@ pub(crate) mod announcements; // disk ids and addresses that members announce
 pub(crate) mod clock; // cluster time
 pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
-mod incoming_snapshot; // the progress of a snapshot from a peer
+mod incoming_snapshot; // a snapshot that is being received
 mod level; // the level of the cluster
-mod own_snapshot; // the progress of a snapshot of this node's own state
 pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
 mod send_snapshot; // sending a snapshot to a peer
-mod space; // how disk space is divided
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
 
 use announcements::{AnnouncedDisk, Announcements, last_start};
 use clock::ClusterClock;
 use data::{Recovered, Recycling, Store, StoreError};
 use digests::Digests;
+use disk_space::Space;
 use incoming_snapshot::SnapshotReceiver;
-use own_snapshot::OwnSnapshot;
 use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft, SaveToken};
 use repair::Repairs;
 use send_snapshot::SnapshotSender;
-use space::Space;
+use take_snapshot::OwnSnapshot;
 use wire::command::{Announce, Command, Member};
 use wire::hello::{PeerHello, Refused, RefusedReason};
 use wire::limits::MEMBERS_MAX;

@@ -10,12 +10,11 @@ use wire::command::Command;
 use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
 use wire::{ClaimState, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, Op as Write, RejectedReason, Transaction};
 
-use crate::checks::identity::Identity;
-use crate::checks::ledger::{Ledger, own_ttl_ms, timeless};
+use crate::checks::ledger::{Identity, Ledger, own_ttl_ms, timeless};
 use crate::checks::pages::{expected, first_difference};
 use crate::checks::watches;
 use crate::clients::bank;
-use crate::clients::clerk::Call;
+use crate::clients::clerks::Call;
 use crate::clients::contents::{STROKE, as_read, shorten};
 use crate::clients::operator::is_impossible;
 use crate::clients::workload::LEASED;

@@ -7,11 +7,10 @@ use std::ops::Bound;
 use node::State;
 use raft::{ENTRY_HEADER_LEN, EntryHeader, EntryId, EntryKind, Index, NodeId};
 use wire::command::transaction::Check;
-use wire::command::{ClusterLevel, Command, Op, decode_membership};
+use wire::command::{ClusterLevel, Command, Op, SessionId, decode_membership};
 use wire::limits::VALUE_LEN_MAX;
 use wire::{Condition, KeyLease, KeyWrite, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Value};
 
-use crate::checks::identity::Identity;
 use crate::checks::leases::Leases;
 use crate::checks::levels::Levels;
 use crate::report::failure::must;
@@ -443,3 +442,6 @@ fn outcome(op: &Op<'_>, before: Option<&Value>, new_version: u64, index: Index) 
         }
     }
 }
+
+/// Session and sequence number.
+pub(crate) type Identity = (SessionId, u64);

@@ -5,8 +5,10 @@ use raft::{AppendOutcome, EntryId, HardState, Index, Message, NodeId, Term};
 use wire::client::{Reply, Request, Scan};
 
 use super::Checker;
+use crate::machine::Host;
 use crate::machine::disk::WatchedDisk;
 use crate::report::failure::must;
+use crate::world::World;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Vote {
@@ -112,4 +114,31 @@ impl Checker {
         let rule = "a read sees what was acknowledged before it began";
         must!(floor <= position, rule, "{id} has answered a read with its state at {position}; {floor} had been acknowledged");
     }
+}
+
+impl World {
+    /// A node sends a reply to a client.
+    pub(crate) fn check_reply(&mut self, node: usize, client: ClientId, request_id: u64, reply: &Reply) {
+        let id = self.hosts[node].identity.node;
+        let Reply::Written(written) = reply else { return self.checker.answered(id, client, request_id, reply) };
+        let hosts = &self.hosts;
+        self.checker.acknowledged(id, written.position, |member, entry| is_held(hosts, member, entry));
+    }
+
+    /// The disk of a node holds less than before. The newest acknowledged write, and with it all earlier ones, must still be on a majority of
+    /// disks.
+    pub(crate) fn check_acknowledged(&self, node: usize) {
+        if self.hosts[node].is_former {
+            return; // the writes of its cluster are lost
+        }
+        if let Some(entry) = self.checker.newest_acknowledged() {
+            let id = self.hosts[node].identity.node;
+            self.checker.is_on_a_majority(id, entry, |member| is_held(&self.hosts, member, entry));
+        }
+    }
+}
+
+/// Whether the disk of a member would hold an entry after a power cut. A member without its disk counts with the old one: it cannot vote any more.
+fn is_held(hosts: &[Host], member: NodeId, entry: EntryId) -> bool {
+    hosts.iter().any(|host| !host.is_former && host.held(member, entry))
 }

@@ -5,7 +5,7 @@ use raft::Index;
 use wire::Value;
 
 use crate::checks::ledger::Ledger;
-use crate::clients::clerk::Call;
+use crate::clients::clerks::Call;
 use crate::report::failure::must;
 use crate::report::words::shown;
 

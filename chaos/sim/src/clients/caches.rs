@@ -1,18 +1,232 @@
 //! Clerks that cache keys. What they read from memory must be what the log holds at that moment: a write can only have an effect once nobody reads the old
 //! value any more.
 
-use clerk::{Answer, Ask, Reading};
+use std::collections::BTreeMap;
+
+use clerk::cache::{Job, Upkeep};
+use clerk::core::Core;
+use clerk::{Answer, Ask, CallNumber, ClerkError, Range, Reading};
+use fastrand::Rng;
 use raft::Index;
-use wire::Value;
+use wire::{Condition, KeyWrite, Op, OwnedTransaction, Value, WriteOutcome};
 
 use crate::checks::ledger::timeless;
-use crate::clients::cache::Cache;
-use crate::clients::clerk::Clerk;
-use crate::clients::workload::owned_key;
+use crate::clients::clerks::Clerk;
+use crate::clients::workload::{LEASED, OWNED, owned_key};
 use crate::report::failure::must;
 use crate::report::words::shown;
 use crate::world::World;
 use crate::world::event::{Due, Event};
+
+/// Memory for a few keys.
+const BYTES_MAX: usize = 2_000;
+
+/// The memory of a clerk, with the code of `Clerk::cached`, on a clock of its own.
+pub(crate) struct Cache {
+    pub(crate) prefix: &'static [u8],
+    /// Nobody else can cache the keys, and its writes are buffered.
+    pub(crate) is_exclusive: bool,
+    upkeep: Upkeep,
+    jobs: BTreeMap<CallNumber, Job>,
+    /// Its own writes under way, with the claim that each checks.
+    writes: BTreeMap<CallNumber, OwnWrite>,
+    rate_permille: u64,
+    /// How far its clock has jumped ahead, like that of a machine that was suspended.
+    ahead_us: u64,
+    /// The thread that keeps the memory up to date stands still until then, while others read.
+    pub(crate) paused_until_us: u64,
+    /// Outcomes that it has not seen because of that.
+    unseen: Vec<(Job, Result<Answer, ClerkError>)>,
+    due_us: Option<u64>,
+    buffer: Buffer,
+}
+
+/// Writes that the cluster does not have yet.
+#[derive(Default)]
+struct Buffer {
+    token: Index,
+    /// By key: the version that the first write has found, and the new value.
+    written: BTreeMap<Vec<u8>, (Option<u64>, Vec<u8>)>,
+}
+
+/// A write that checks the claim of the clerk that makes it.
+pub(crate) struct OwnWrite {
+    token: Index,
+    keys: Vec<Vec<u8>>,
+    /// If it was buffered: the versions that it has found.
+    found: Vec<(Vec<u8>, Option<u64>)>,
+}
+
+impl Cache {
+    pub(crate) fn new(rate_permille: u64, rng: &mut Rng) -> Cache {
+        // The keys that all clerks use, one of them, those with leases, or those of which each has one owner.
+        let prefix = [&b"h"[..], b"h", b"h0", LEASED, OWNED, OWNED][rng.usize(0..6)];
+        let is_exclusive = prefix == OWNED && rng.u32(0..4) > 0;
+        let upkeep = Upkeep::new(prefix.to_vec(), !is_exclusive, [300_000, 1_000_000, 3_000_000][rng.usize(0..3)], BYTES_MAX);
+        let (jobs, writes, buffer) = (BTreeMap::new(), BTreeMap::new(), Buffer::default());
+        Cache {
+            prefix,
+            upkeep,
+            jobs,
+            writes,
+            rate_permille,
+            ahead_us: 0,
+            paused_until_us: 0,
+            unseen: Vec::new(),
+            due_us: None,
+            is_exclusive,
+            buffer,
+        }
+    }
+
+    /// The time on the clerk's clock.
+    fn clock_us(&self, now_us: u64) -> u64 {
+        now_us * self.rate_permille / 1_000 + self.ahead_us
+    }
+
+    pub(crate) fn jump_ahead(&mut self, us: u64) {
+        self.ahead_us += us;
+    }
+
+    /// Makes the calls that are needed now. Returns when to do so again, if that has changed.
+    pub(crate) fn keep_up(&mut self, now_us: u64, core: &mut Core) -> Option<u64> {
+        if now_us < self.paused_until_us {
+            return None;
+        }
+        for (job, outcome) in std::mem::take(&mut self.unseen) {
+            self.upkeep.finished(self.clock_us(now_us), job, &outcome);
+        }
+        if self.upkeep.is_unwanted()
+            && self.writes.is_empty()
+            && (self.buffer.written.is_empty() || self.upkeep.token() != Some(self.buffer.token))
+        {
+            self.upkeep.leave(self.clock_us(now_us));
+        }
+        while let Some((job, ask, timeout_us)) = self.upkeep.next(self.clock_us(now_us)) {
+            self.jobs.insert(core.submit(now_us, ask, timeout_us), job);
+        }
+        let due_us = (self.upkeep.due_us()?.saturating_sub(self.ahead_us) * 1_000 / self.rate_permille + 1).max(now_us);
+        if self.due_us.is_some_and(|known_us| now_us < known_us && known_us <= due_us) {
+            return None;
+        }
+        self.due_us = Some(due_us);
+        Some(due_us)
+    }
+
+    /// Whether this clerk alone may write the key.
+    fn owns(&self, key: &[u8]) -> bool {
+        self.is_exclusive && key.starts_with(self.prefix) && self.upkeep.token().is_some() && !self.upkeep.is_unwanted()
+    }
+
+    /// Adds to the value of a key in memory. Returns whether that was possible.
+    pub(crate) fn write_later(&mut self, now_us: u64, key: &[u8], added: &[u8]) -> bool {
+        let Some(token) = self.upkeep.token().filter(|_| self.owns(key) && self.writes.is_empty()) else { return false };
+        if !self.buffer.written.is_empty() && self.buffer.token != token {
+            self.buffer = Buffer::default(); // the claim has ended before it was written, and the user is told
+        }
+        let found = match self.buffer.written.get(key) {
+            Some((version, value)) => Some((*version, value.clone())),
+            None => {
+                self.read(now_us, key).map(|reading| reading.value.map_or((None, Vec::new()), |value| (Some(value.version), value.value)))
+            }
+        };
+        let Some((version, value)) = found.filter(|(_, value)| value.len() < 1_000) else { return false };
+        self.buffer.token = token;
+        self.buffer.written.insert(key.to_vec(), (version, [&value, added].concat()));
+        true
+    }
+
+    /// What is buffered as a write, if somebody waits for it or there is enough.
+    pub(crate) fn take_buffer(&mut self) -> Option<(Ask, OwnWrite)> {
+        let is_due = self.upkeep.is_unwanted() || self.buffer.written.len() > 1;
+        if !is_due || self.buffer.written.is_empty() || self.upkeep.token() != Some(self.buffer.token) {
+            return None;
+        }
+        let Buffer { token, written } = std::mem::take(&mut self.buffer);
+        let mut transaction = OwnedTransaction::default();
+        written.iter().for_each(|(key, (_, value))| transaction.write(KeyWrite::Put { key, value }));
+        transaction.check(self.prefix, Condition::Locked(token));
+        let keys: Vec<Vec<u8>> = written.keys().cloned().collect();
+        self.upkeep.writes(&keys);
+        let found = written.into_iter().map(|(key, (version, _))| (key, version)).collect();
+        Some((Op::Transaction(transaction.borrow()).into(), OwnWrite { token, keys, found }))
+    }
+
+    /// The versions that a buffered write has found, if this is one.
+    pub(crate) fn found_by(&self, call: CallNumber) -> &[(Vec<u8>, Option<u64>)] {
+        self.writes.get(&call).map_or(&[], |write| &write.found)
+    }
+
+    /// A call of the clerk has finished. Returns whether it was one of `keep_up`.
+    pub(crate) fn finished(&mut self, now_us: u64, call: CallNumber, outcome: &Result<Answer, ClerkError>) -> bool {
+        if let Some(OwnWrite { token, keys, .. }) = self.writes.remove(&call) {
+            let written = match outcome {
+                Ok(Answer::Written(written)) if written.outcome == WriteOutcome::Committed => Ok(Some(written.position)),
+                Err(ClerkError::Unknown { .. }) => Err(()),
+                _ => Ok(None),
+            };
+            self.upkeep.has_written(token, &keys, written);
+        }
+        let Some(job) = self.jobs.remove(&call) else { return false };
+        match outcome {
+            Ok(answer) if now_us < self.paused_until_us => self.unseen.push((job, Ok(answer.clone()))),
+            _ => self.upkeep.finished(self.clock_us(now_us), job, outcome),
+        }
+        true
+    }
+
+    /// The clerk has read this from the cluster.
+    pub(crate) fn learn(&mut self, ask: &Ask, outcome: &Result<Answer, ClerkError>) {
+        match (ask, outcome) {
+            (Ask::Get { key }, Ok(Answer::Value { value, position })) => self.upkeep.has_read(*position, key.clone(), value.clone()),
+            (Ask::Scan(range), Ok(Answer::Page { page, .. })) if *range == Range::prefix(self.prefix) => {
+                self.upkeep.has_read_all(page.position, page.items.clone());
+            }
+            _ => {}
+        }
+    }
+
+    /// The clerk wants to read these keys.
+    pub(crate) fn set_used(&self, key: &[u8]) {
+        if key.starts_with(self.prefix) {
+            self.upkeep.set_used();
+        }
+    }
+
+    /// What memory has under a key, if it may be read now.
+    pub(crate) fn read(&self, now_us: u64, key: &[u8]) -> Option<Reading> {
+        self.upkeep.get(key, self.clock_us(now_us)).filter(|_| key.starts_with(self.prefix))
+    }
+
+    /// The same write as a transaction that checks the claim, if there is one.
+    pub(crate) fn check_claim(&mut self, ask: &Ask) -> Option<(Ask, OwnWrite)> {
+        if self.is_exclusive {
+            return None; // it would overtake what is buffered
+        }
+        let mut transaction = OwnedTransaction::default();
+        match ask.op()? {
+            Op::Transaction(asked) => {
+                asked.checks().for_each(|check| transaction.check(check.key, check.condition));
+                asked.writes().for_each(|write| transaction.write(write));
+            }
+            Op::Put { key, value } => transaction.write(KeyWrite::Put { key, value }),
+            _ => return None,
+        }
+        let keys: Vec<Vec<u8>> = transaction.borrow().writes().map(|write| write.key().to_vec()).collect();
+        let is_long = transaction.borrow().encoded_len() > wire::limits::TRANSACTION_LEN_MAX / 2;
+        if is_long || !keys.iter().any(|key| key.starts_with(self.prefix)) {
+            return None;
+        }
+        let token = self.upkeep.writes(&keys)?;
+        transaction.check(self.prefix, Condition::Locked(token));
+        Some((Op::Transaction(transaction.borrow()).into(), OwnWrite { token, keys, found: Vec::new() }))
+    }
+
+    /// The write that `check_claim` has returned was submitted.
+    pub(crate) fn submitted(&mut self, call: CallNumber, write: OwnWrite) {
+        self.writes.insert(call, write);
+    }
+}
 
 /// For a write of what was buffered.
 const BUFFER_TIMEOUT_US: u64 = 2_000_000;

@@ -14,7 +14,7 @@ use wire::{
 
 use crate::machine::environment::Source;
 use crate::plan::profile::Profile;
-use crate::plan::stream::stream;
+use crate::plan::stream;
 use crate::report::failure::must;
 use crate::report::words::{ShowReply, ShowRequest};
 use crate::world::World;

@@ -5,10 +5,9 @@ use data::{Identity, InitialMember};
 use raft::DiskId;
 use wire::{Member, MemberChange};
 
-use crate::clients::pending_change::{PendingChange, Step};
 use crate::faults::effects::Effect;
 use crate::machine::disk::WatchedDisk;
-use crate::plan::stream::stream;
+use crate::plan::stream;
 use crate::report::trace::tell;
 use crate::world::World;
 use crate::world::event::{Death, Event};
@@ -157,4 +156,30 @@ impl World {
         self.start(node);
         true
     }
+}
+
+/// A change of the members that is under way.
+#[derive(Clone, Copy)]
+pub(crate) struct PendingChange {
+    pub(crate) node: usize,
+    /// What is counted when it is done.
+    pub(crate) effect: Effect,
+    pub(crate) step: Step,
+}
+
+/// What the operator does next.
+#[derive(Clone, Copy)]
+pub(crate) enum Step {
+    /// The removal of the member is requested; `None`: the request is due. Its node runs on for `away_us`.
+    Remove { call: Option<usize>, away_us: u64 },
+    /// The removed node still runs.
+    Away,
+    /// A majority of the machines is lost. `come_back`: they were only believed to be lost.
+    Recover { come_back: bool },
+    /// A place for a new machine is requested; `None`: the request is due.
+    Request(Option<usize>),
+    /// The cluster expects a new member, whose machine has an empty disk.
+    Join,
+    /// The new member runs, and does not vote yet.
+    CatchUp,
 }

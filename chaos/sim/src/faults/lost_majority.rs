@@ -13,13 +13,13 @@ use node::Survivor;
 use raft::{ClusterId, DiskId, EntryId, Index};
 
 use crate::checks::Checker;
-use crate::clients::clerk::Call;
-use crate::clients::pending_change::{PendingChange, Step};
+use crate::checks::ledger::Ledger;
+use crate::clients::clerks::Call;
+use crate::clients::operator::{PendingChange, Step};
 use crate::faults::effects::Effect;
-use crate::faults::former::Former;
 use crate::machine::disk::WatchedDisk;
 use crate::machine::process::too_old;
-use crate::plan::stream::stream;
+use crate::plan::stream;
 use crate::report::failure::must;
 use crate::report::trace::tell;
 use crate::world::World;
@@ -184,4 +184,10 @@ impl World {
         let (a, b) = (&self.hosts[one].identity, &self.hosts[other].identity);
         must!(a.cluster_id == b.cluster_id, "nodes of different clusters refuse each other", "n{} accepts n{}", one + 1, other + 1);
     }
+}
+
+/// What is known of the cluster that was lost.
+pub(crate) struct Former {
+    pub(crate) checker: Checker,
+    pub(crate) ledger: Ledger,
 }

@@ -3,7 +3,7 @@
 use clerk::Op;
 
 use crate::faults::effects::Effect;
-use crate::faults::trigger::Triggers;
+use crate::faults::inject::Triggers;
 use crate::faults::{Cut, Target};
 use crate::machine::disk::Process;
 use crate::plan::network::LinkQuality;

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use crate::faults::kind::FaultKind;
 use crate::faults::{Cut, Fault, Moment, Planned, Target};
 use crate::plan::network::LinkQuality;
-use crate::plan::stream::stream;
+use crate::plan::stream;
 
 /// The bounds of a schedule.
 pub(crate) struct Scope {

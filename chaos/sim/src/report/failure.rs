@@ -9,7 +9,7 @@ use std::panic::{
 };
 use std::sync::Once;
 
-use crate::report::seconds::Seconds;
+use crate::report::trace::Seconds;
 
 /// The failure of a run. Its text begins with the last events and ends with the rule.
 #[derive(Clone, PartialEq, Eq, Debug)]

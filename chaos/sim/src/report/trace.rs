@@ -4,9 +4,9 @@
 //! digest of its events; if two runs of one seed differ in it, that is a failure of its own.
 
 use std::collections::VecDeque;
+use std::fmt;
 
 use crate::machine::disk::Process;
-use crate::report::seconds::Seconds;
 
 /// Which events are recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,5 +96,14 @@ impl Trace {
         let head_len = bytes.len().min(16);
         head.as_flattened_mut()[..head_len].copy_from_slice(&bytes[..head_len]);
         head.into_iter().for_each(|word| self.fact(u64::from_le_bytes(word)));
+    }
+}
+
+/// Microseconds as seconds.
+pub(crate) struct Seconds(pub(crate) u64);
+
+impl fmt::Display for Seconds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{:06}", self.0 / 1_000_000, self.0 % 1_000_000)
     }
 }

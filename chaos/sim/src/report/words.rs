@@ -10,7 +10,7 @@ use wire::frame::FrameBuffer;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::peer::PeerFrame;
 
-use crate::checks::identity::Identity;
+use crate::checks::ledger::Identity;
 use crate::clients::contents::shorten;
 
 /// The maximum number of bytes of a key or value that are shown.

@@ -14,9 +14,8 @@ use raft::NodeId;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
-use crate::limits::{FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, SMALL_STATE_SLICES};
+use crate::limits::{FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, RESERVED_SEGMENTS, SMALL_STATE_SLICES, SNAPSHOT_PACE_SHORT};
 use crate::replica::Replica;
-use crate::replica::space::Space;
 use crate::state::State;
 
 impl Replica {
@@ -122,5 +121,36 @@ impl Replica {
             self.hand_over_at_us = self.clock.now_us + HAND_OVER_EVERY_ELECTIONS * self.config.election_us();
         }
         has_begun
+    }
+}
+
+/// A measurement of a disk. All numbers are bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Space {
+    /// Free, or taken by the unfinished snapshot.
+    pub(crate) free: u64,
+    /// Free, or taken by any file of this node.
+    pub(crate) usable: u64,
+    /// The unit in which the log takes space.
+    pub(crate) segment: u64,
+}
+
+impl Space {
+    /// Room for a snapshot of this length, and for the log that is written meanwhile.
+    fn needed(&self, snapshot: u64) -> u64 {
+        snapshot + snapshot / SNAPSHOT_PACE_SHORT + RESERVED_SEGMENTS * self.segment
+    }
+
+    pub(crate) fn is_short(&self, snapshot: u64) -> bool {
+        self.free < self.needed(snapshot)
+    }
+
+    pub(crate) fn is_full(&self, snapshot: u64) -> bool {
+        self.usable < 2 * self.needed(snapshot)
+    }
+
+    /// Whether space is short, and the node's files would be smaller after a snapshot.
+    pub(crate) fn wants_snapshot(&self, snapshot: u64) -> bool {
+        self.is_short(snapshot) && self.usable > self.free + snapshot + RESERVED_SEGMENTS * self.segment
     }
 }

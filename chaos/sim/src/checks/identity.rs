@@ -1,6 +1,0 @@
-//! The identity of a write.
-
-use wire::command::SessionId;
-
-/// Session and sequence number.
-pub(crate) type Identity = (SessionId, u64);
