@@ -33,9 +33,13 @@ pub use self::clerks::{CallId, ClerkId, Outcome};
 pub use self::conditions::Conditions;
 pub use self::disks::DiskCopy;
 pub use self::requests::RequestId;
+use crate::checks::end;
+use crate::clients::connections;
 use crate::clients::workload::Workload;
+use crate::faults::inject;
 use crate::machine::disk::Process;
-use crate::network::Traffic;
+use crate::machine::process;
+use crate::network::{Traffic, peers};
 use crate::plan::network::NetworkPlan;
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;
@@ -233,7 +237,7 @@ impl Cluster {
             }
         }
         self.world.network.cut_exactly(&links);
-        self.world.cuts_healed();
+        peers::cuts_healed(&mut self.world);
         self.world.clerks.unreachable = (0..self.size()).filter(|node| !self.connected[*node]).collect();
     }
 
@@ -257,9 +261,9 @@ impl Cluster {
     /// Cuts the power: any data that was not synced may be lost.
     pub fn crash(&mut self, node: usize) {
         assert!(self.is_up(node), "n{} is down", node + 1);
-        self.world.kill(node, Death::Power, None);
+        process::kill(&mut self.world, node, Death::Power, None);
         // As in the labs, connected clients notice at once.
-        self.world.reset_connections_of(node);
+        connections::reset_connections_of(&mut self.world, node);
     }
 
     /// Starts the process of a node that is down.
@@ -276,7 +280,8 @@ impl Cluster {
 
     /// Pauses the process; messages to it wait.
     pub fn pause(&mut self, node: usize, ms: u64) {
-        self.world.pause(node, self.world.now_us + 1000 * ms);
+        let now_us = self.world.now_us;
+        process::pause(&mut self.world, node, now_us + 1000 * ms);
     }
 
     // The state of nodes.
@@ -297,7 +302,7 @@ impl Cluster {
 
     /// The leader; of several, the one with the highest term.
     pub fn leader(&self) -> Option<usize> {
-        self.world.leader()
+        inject::leader(&self.world)
     }
 
     /// The status of a running node.
@@ -329,7 +334,7 @@ impl Cluster {
 
     /// The state of all nodes, for messages.
     pub fn describe(&self) -> String {
-        self.world.describe()
+        end::describe(&self.world)
     }
 
     // The labs' helpers.
@@ -350,7 +355,7 @@ impl Cluster {
                 return leader;
             }
         }
-        panic!("no leader within ten rounds of half a second:\n{}", self.world.describe());
+        panic!("no leader within ten rounds of half a second:\n{}", end::describe(&self.world));
     }
 
     /// NO-LEADER among the connected.
@@ -363,7 +368,7 @@ impl Cluster {
     /// Passes a command to this node only, and does not wait. `None`: it is not the leader, or accepts no writes now.
     pub fn propose_no_wait(&mut self, node: usize, value: &[u8]) -> Option<Proposal> {
         // A follower would forward it.
-        if self.world.is_paused(node) || self.world.hosts[node].process.as_ref().is_none_or(|node| !node.raft().is_leader()) {
+        if process::is_paused(&self.world, node) || self.world.hosts[node].process.as_ref().is_none_or(|node| !node.raft().is_leader()) {
             return None;
         }
         let session = SessionId(self.world.rng.u128(..));
@@ -415,7 +420,7 @@ impl Cluster {
             self.run_for_ms(pause_ms);
             pause_ms = (2 * pause_ms).min(1280);
         }
-        panic!("only {} nodes have applied command {ordinal}, not {nodes}:\n{}", self.nodes_applied(ordinal), self.world.describe());
+        panic!("only {} nodes have applied command {ordinal}, not {nodes}:\n{}", self.nodes_applied(ordinal), end::describe(&self.world));
     }
 }
 

@@ -1,5 +1,7 @@
 //! Runs a plan in slices of virtual time: between two slices the caller may inspect the run, print its state, or stop.
 
+use crate::checks::end;
+use crate::faults::recovery;
 use crate::faults::recovery::bound_us;
 use crate::machine::view::NodeView;
 use crate::plan::Plan;
@@ -138,33 +140,33 @@ impl Run {
                 let end_us = self.world.plan.faulty_us;
                 self.world.until(end_us.min(until_us), |_| false);
                 if self.world.now_us == end_us {
-                    self.world.check_progress();
-                    self.world.calm_core();
+                    recovery::check_progress(&self.world);
+                    recovery::calm_core(&mut self.world);
                     self.phase = Phase::Core { deadline_us: end_us + bound_us(&self.world.plan.ticks) };
                 }
                 None
             }
             Phase::Core { deadline_us } => {
-                if self.world.last_write.is_none() && self.world.until(deadline_us.min(until_us), World::core_agrees) {
-                    self.world.begin_last_write();
+                if self.world.last_write.is_none() && self.world.until(deadline_us.min(until_us), recovery::core_agrees) {
+                    recovery::begin_last_write(&mut self.world);
                 }
-                let is_done = |world: &World| world.last_write_is_done() && world.core_agrees();
+                let is_done = |world: &World| recovery::last_write_is_done(world) && recovery::core_agrees(world);
                 if self.world.last_write.is_some() && self.world.until(deadline_us.min(until_us), is_done) {
                     self.world.report.core_us = self.world.now_us - self.world.plan.faulty_us;
-                    self.world.calm_all();
+                    recovery::calm_all(&mut self.world);
                     self.phase = Phase::Recovery { deadline_us: self.world.now_us + bound_us(&self.world.plan.ticks) };
                 } else if self.world.now_us == deadline_us {
-                    failure::broken(FailureKind::Liveness, "a majority without faults serves", self.world.liveness_report());
+                    failure::broken(FailureKind::Liveness, "a majority without faults serves", recovery::liveness_report(&self.world));
                 }
                 None
             }
             Phase::Recovery { deadline_us } => {
-                if self.world.until(deadline_us.min(until_us), World::has_converged) {
-                    self.world.judge();
+                if self.world.until(deadline_us.min(until_us), end::has_converged) {
+                    end::judge(&mut self.world);
                     return Some(self.report());
                 }
                 if self.world.now_us == deadline_us {
-                    failure::broken(FailureKind::Liveness, "a cluster without faults converges", self.world.liveness_report());
+                    failure::broken(FailureKind::Liveness, "a cluster without faults converges", recovery::liveness_report(&self.world));
                 }
                 None
             }

@@ -1,5 +1,7 @@
 //! The clock, the nodes and the events between them. Events are handled one at a time. After each, the affected node is driven until it has
 //! no work left, and is checked.
+//!
+//! [`World`] is plain data with an event queue. What happens to it are functions of `machine`, `network`, `clients`, `faults` and `checks`.
 
 pub(crate) mod event; // the events of the simulation
 pub(crate) mod queue; // the event queue
@@ -17,12 +19,14 @@ use crate::checks::Checker;
 use crate::clients::clerks::Clerks;
 use crate::clients::hostile::Hostile;
 use crate::clients::operator::PendingChange;
+use crate::clients::{clerks, connections, hostile, operator};
 use crate::cluster::Conditions;
 use crate::faults::inject::Triggers;
 use crate::faults::lost_majority::Former;
-use crate::machine::Host;
+use crate::faults::{inject, moves, recovery};
+use crate::machine::{Host, process, programs};
 use crate::network::addresses::{Address, Addresses};
-use crate::network::{Network, Traffic};
+use crate::network::{Network, Traffic, links, peers};
 use crate::plan::{Plan, stream};
 use crate::report::Report;
 use crate::report::trace::Trace;
@@ -109,9 +113,9 @@ impl World {
         for node in 0..world.hosts.len() {
             world.after(world.plan.starts_us[node], Event::Restart { node, incarnation: 0 });
         }
-        world.plan_faults();
-        world.start_workload();
-        world.start_hostile();
+        inject::plan_faults(&mut world);
+        clerks::start_workload(&mut world);
+        hostile::start_hostile(&mut world);
         world
     }
 
@@ -148,41 +152,41 @@ impl World {
 
     pub(crate) fn handle(&mut self, event: Event) {
         match event {
-            Event::Tick { node, incarnation } => self.tick(node, incarnation),
-            Event::TurnDue { node, incarnation } => self.turn_due(node, incarnation),
-            Event::Wake { node, incarnation } => self.wake(node, incarnation),
-            Event::Deliver { packet } => self.deliver(packet),
-            Event::Resume { from, to } => self.resume_link(from, to),
-            Event::Dialled(dial) => self.dialled(dial),
-            Event::Greets { dial, to_incarnation } => self.greets(dial, to_incarnation),
-            Event::Ended { node, incarnation, gone, to_incarnation } => self.ended(node, incarnation, gone, to_incarnation),
-            Event::Progress { packet } => self.progress(&packet),
-            Event::GreetSeed { node, incarnation } => self.greet_seed(node, incarnation),
-            Event::FindUnreached => self.connect_unreached(),
-            Event::Install { node, level, down_us } => self.install(node, level, down_us),
-            Event::ClosePeer { node, peer } => self.close_peer(node, peer),
+            Event::Tick { node, incarnation } => process::tick(self, node, incarnation),
+            Event::TurnDue { node, incarnation } => process::turn_due(self, node, incarnation),
+            Event::Wake { node, incarnation } => process::wake(self, node, incarnation),
+            Event::Deliver { packet } => peers::deliver(self, packet),
+            Event::Resume { from, to } => peers::resume_link(self, from, to),
+            Event::Dialled(dial) => links::dialled(self, dial),
+            Event::Greets { dial, to_incarnation } => links::greets(self, dial, to_incarnation),
+            Event::Ended { node, incarnation, gone, to_incarnation } => links::ended(self, node, incarnation, gone, to_incarnation),
+            Event::Progress { packet } => peers::progress(self, &packet),
+            Event::GreetSeed { node, incarnation } => moves::greet_seed(self, node, incarnation),
+            Event::FindUnreached => moves::connect_unreached(self),
+            Event::Install { node, level, down_us } => programs::install(self, node, level, down_us),
+            Event::ClosePeer { node, peer } => links::close_peer(self, node, peer),
             Event::GreetAgain { node, peer } => {
-                let _ = (self.reset(node, peer), self.reset(peer, node));
+                let _ = (links::reset(self, node, peer), links::reset(self, peer, node));
             }
-            Event::SyncDone { node, incarnation, number, took_us } => self.sync_done(node, incarnation, number, took_us),
-            Event::Clerks(due) => self.handle_due(due),
-            Event::Wire(wire) => self.handle_wire(wire),
-            Event::Fault { index } => self.fault(index),
+            Event::SyncDone { node, incarnation, number, took_us } => process::sync_done(self, node, incarnation, number, took_us),
+            Event::Clerks(due) => clerks::handle_due(self, due),
+            Event::Wire(wire) => connections::handle_wire(self, wire),
+            Event::Fault { index } => inject::fault(self, index),
             Event::Kill { node, incarnation, death, down_us } => {
                 if !self.calm && self.hosts[node].incarnation == incarnation {
-                    self.kill(node, death, Some(down_us));
+                    process::kill(self, node, death, Some(down_us));
                 }
             }
-            Event::Stop { node, incarnation, down_us } => self.stop(node, incarnation, down_us),
+            Event::Stop { node, incarnation, down_us } => process::stop(self, node, incarnation, down_us),
             Event::PowerCut { node, down_us } => {
                 if !self.calm {
-                    self.kill(node, Death::Power, Some(down_us));
+                    process::kill(self, node, Death::Power, Some(down_us));
                 }
             }
             Event::Restart { node, incarnation } => {
                 let host = &self.hosts[node];
-                if host.process.is_none() && host.incarnation == incarnation && self.may_start(node) {
-                    self.start(node);
+                if host.process.is_none() && host.incarnation == incarnation && recovery::may_start(self, node) {
+                    process::start(self, node);
                 }
             }
             Event::Room { node } => {
@@ -190,11 +194,11 @@ impl World {
                     self.hosts[node].free_disk();
                 }
             }
-            Event::Mend { links } => self.mend(&links),
+            Event::Mend { links } => inject::mend(self, &links),
             Event::TemporaryQualityEnds { from, to, number } => self.network.clear_temporary_quality(from, to, number),
-            Event::KillAgain { node } => self.kill_again(node),
-            Event::Operator => self.operate(),
-            Event::Hostile => self.attack(),
+            Event::KillAgain { node } => recovery::kill_again(self, node),
+            Event::Operator => operator::operate(self),
+            Event::Hostile => hostile::attack(self),
         }
     }
 }

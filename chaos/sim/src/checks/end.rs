@@ -9,8 +9,10 @@ use raft::{Index, Term};
 
 use crate::checks::history::history;
 use crate::checks::ledger::timeless;
+use crate::clients::clerks;
 use crate::clients::contents::shorten;
 use crate::faults::effects::Effect;
+use crate::faults::recovery;
 use crate::machine::Host;
 use crate::report::failure::{FailureKind, broken, must};
 use crate::report::words::{Named, ended, instead, shown, tried};
@@ -25,188 +27,175 @@ const ANSWERS_ALONE_EVERY: u64 = 16;
 /// The limits of such a search: some milliseconds per key.
 const ANSWERS_ALONE: Limits = Limits { steps_max: 20_000, states_max: 20_000 };
 
-impl World {
-    pub(crate) fn has_converged(&self) -> bool {
-        let everywhere = |host: &Host| {
-            let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
-            applied == Some(self.checker.applied_index()) && host.damage.is_none()
+pub(crate) fn has_converged(world: &World) -> bool {
+    let everywhere = |host: &Host| {
+        let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
+        applied == Some(world.checker.applied_index()) && host.damage.is_none()
+    };
+    world.member_change.is_none() && !world.clerks.ledger.levels.is_too_low() && world.clerks.are_idle() && members(world).all(everywhere)
+}
+
+/// All nodes except those that were refused because their disks were wiped.
+pub(crate) fn members(world: &World) -> impl Iterator<Item = &Host> {
+    world.hosts.iter().filter(|host| !host.refused)
+}
+
+pub(crate) fn describe(world: &World) -> String {
+    let node = |host: &Host| match &host.process {
+        Some(node) => {
+            let leader = node.leader().map_or("follows no leader".into(), |leader| format!("follows {leader}"));
+            let formed = if node.status().formed { "" } else { ", still forming" };
+            let damage =
+                if host.damage.is_some() { format!(", damaged: {}", node.store().damage().unwrap_or("unnoticed")) } else { String::new() };
+            format!("{}, {leader}, applied {}{formed}{damage}\n", node.raft(), node.state().last_applied())
+        }
+        None => format!("{} is down\n", host.identity.name),
+    };
+    world.hosts.iter().map(node).chain([world.clerks.describe()]).collect()
+}
+
+pub(crate) fn judge(world: &mut World) {
+    last_calls(world);
+    world.report.simulated_us = world.now_us;
+    world.report.reached = std::mem::take(&mut world.checker.reached);
+    world.report.effects[Effect::LevelRaised] = world.clerks.ledger.levels.raised_count;
+    let digests: BTreeSet<(Index, Term, u64)> = members(world)
+        .filter_map(|host| host.process.as_ref())
+        .map(|node| node.state().digest())
+        .map(|(at, digest)| (at.index, at.term, digest))
+        .collect();
+    for host in world.hosts.iter().filter(|host| host.refused) {
+        let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
+        let name = &host.identity.name;
+        must!(applied <= Some(Index(1)), "a refused node applies nothing", "{name} has applied {applied:?}");
+    }
+    let states = || digests.iter().map(|(index, term, digest)| format!("{digest:016x} at {index}/{term}")).collect::<Vec<_>>();
+    must!(digests.len() == 1, "replicas end in one state", "their digests are {}", states().join(" and "));
+    compare_states(world);
+    judge_outcomes(world);
+    judge_history(world);
+}
+
+/// Makes one more write, and a scan of all keys on every running node.
+fn last_calls(world: &mut World) {
+    let up = |(_, host): &(usize, &Host)| host.process.is_some() && !host.refused;
+    let nodes: Vec<usize> = world.hosts.iter().enumerate().filter(up).map(|(node, _)| node).collect();
+    recovery::begin_last_write(world);
+    if !world.until(world.now_us + LAST_CALLS_US, recovery::last_write_is_done) {
+        broken(FailureKind::Liveness, "a cluster without faults serves", recovery::liveness_report(world));
+    }
+    // Resent requests open scans that nobody reads. They can keep a follower from opening its own until they time out.
+    let may_refuse_scans = world.hosts.iter().filter_map(|host| host.process.as_ref()).any(|node| node.open_scans() >= CLIENT_SCANS_MAX);
+    let wait_us = LAST_CALLS_US + if may_refuse_scans { SCAN_IDLE_US_MAX } else { 0 };
+    if !world.until(world.now_us + wait_us, |world| world.clerks.followers_are_current()) {
+        broken(FailureKind::Liveness, "followers learn of every change", recovery::liveness_report(world));
+    }
+    scan_at(world, nodes);
+}
+
+/// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease ends meanwhile, and is then made again.
+fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
+    let end_us = world.now_us + LAST_CALLS_US;
+    while !nodes.is_empty() {
+        let scan = |world: &mut World, node: usize| {
+            let clerk = clerks::add_clerk(world, Some(node));
+            (node, clerks::submit(world, clerk, Ask::Scan(Range::default()), end_us.saturating_sub(world.now_us)))
         };
-        self.member_change.is_none() && !self.clerks.ledger.levels.is_too_low() && self.clerks.are_idle() && self.members().all(everywhere)
-    }
-
-    /// All nodes except those that were refused because their disks were wiped.
-    pub(crate) fn members(&self) -> impl Iterator<Item = &Host> {
-        self.hosts.iter().filter(|host| !host.refused)
-    }
-
-    pub(crate) fn describe(&self) -> String {
-        let node = |host: &Host| match &host.process {
-            Some(node) => {
-                let leader = node.leader().map_or("follows no leader".into(), |leader| format!("follows {leader}"));
-                let formed = if node.status().formed { "" } else { ", still forming" };
-                let damage = if host.damage.is_some() {
-                    format!(", damaged: {}", node.store().damage().unwrap_or("unnoticed"))
-                } else {
-                    String::new()
-                };
-                format!("{}, {leader}, applied {}{formed}{damage}\n", node.raft(), node.state().last_applied())
+        let scans: Vec<(usize, usize)> = nodes.drain(..).map(|node| scan(world, node)).collect();
+        world.until(end_us + 1, has_converged);
+        for (node, call) in scans {
+            let call = &world.clerks.calls[call];
+            match &call.outcome {
+                Some(Ok(_)) => {}
+                Some(Err(ClerkError::ScanLost { .. })) if world.now_us < end_us => nodes.push(node),
+                outcome => broken(FailureKind::Liveness, "a cluster without faults serves", format!("{call}: {}", ended(outcome.as_ref()))),
             }
-            None => format!("{} is down\n", host.identity.name),
-        };
-        self.hosts.iter().map(node).chain([self.clerks.describe()]).collect()
+        }
     }
+}
 
-    pub(crate) fn judge(&mut self) {
-        self.last_calls();
-        self.report.simulated_us = self.now_us;
-        self.report.reached = std::mem::take(&mut self.checker.reached);
-        self.report.effects[Effect::LevelRaised] = self.clerks.ledger.levels.raised_count;
-        let digests: BTreeSet<(Index, Term, u64)> = self
-            .members()
-            .filter_map(|host| host.process.as_ref())
-            .map(|node| node.state().digest())
-            .map(|(at, digest)| (at.index, at.term, digest))
-            .collect();
-        for host in self.hosts.iter().filter(|host| host.refused) {
-            let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
+/// The state of every member must match the applied writes.
+fn compare_states(world: &World) {
+    let ledger = &world.clerks.ledger;
+    for host in members(world) {
+        let Some(node) = &host.process else { continue };
+        let (count, sessions_max) = (node.state().session_count(), world.plan.workload.bounds.sessions_max);
+        must!(count <= sessions_max as u64, "sessions are bounded", "{} has {count}, and the limit is {sessions_max}", host.identity.name);
+        let (level, known) = (node.state().level(), &ledger.levels);
+        must!(
+            (level.level, level.pinned) == (known.level, known.pinned) && level.level <= host.program,
+            "all nodes are at the level of the cluster",
+            "{} has {level:?}, and a program for {}; the cluster is at {}, pinned at {:?}",
+            host.identity.name,
+            host.program,
+            known.level,
+            known.pinned
+        );
+        for key in ledger.keys() {
+            let (held, known) = (node.state().get(key).map(timeless), ledger.value(key));
             let name = &host.identity.name;
-            must!(applied <= Some(Index(1)), "a refused node applies nothing", "{name} has applied {applied:?}");
-        }
-        let states = || digests.iter().map(|(index, term, digest)| format!("{digest:016x} at {index}/{term}")).collect::<Vec<_>>();
-        must!(digests.len() == 1, "replicas end in one state", "their digests are {}", states().join(" and "));
-        self.compare_states();
-        self.judge_outcomes();
-        self.judge_history();
-    }
-
-    /// Makes one more write, and a scan of all keys on every running node.
-    fn last_calls(&mut self) {
-        let up = |(_, host): &(usize, &Host)| host.process.is_some() && !host.refused;
-        let nodes: Vec<usize> = self.hosts.iter().enumerate().filter(up).map(|(node, _)| node).collect();
-        self.begin_last_write();
-        if !self.until(self.now_us + LAST_CALLS_US, World::last_write_is_done) {
-            broken(FailureKind::Liveness, "a cluster without faults serves", self.liveness_report());
-        }
-        // Resent requests open scans that nobody reads. They can keep a follower from opening its own until they time out.
-        let may_refuse_scans = self.hosts.iter().filter_map(|host| host.process.as_ref()).any(|node| node.open_scans() >= CLIENT_SCANS_MAX);
-        let wait_us = LAST_CALLS_US + if may_refuse_scans { SCAN_IDLE_US_MAX } else { 0 };
-        if !self.until(self.now_us + wait_us, |world| world.clerks.followers_are_current()) {
-            broken(FailureKind::Liveness, "followers learn of every change", self.liveness_report());
-        }
-        self.scan_at(nodes);
-    }
-
-    /// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease ends meanwhile, and is then made again.
-    fn scan_at(&mut self, mut nodes: Vec<usize>) {
-        let end_us = self.now_us + LAST_CALLS_US;
-        while !nodes.is_empty() {
-            let scan = |world: &mut World, node: usize| {
-                let clerk = world.add_clerk(Some(node));
-                (node, world.submit(clerk, Ask::Scan(Range::default()), end_us.saturating_sub(world.now_us)))
-            };
-            let scans: Vec<(usize, usize)> = nodes.drain(..).map(|node| scan(self, node)).collect();
-            self.until(end_us + 1, World::has_converged);
-            for (node, call) in scans {
-                let call = &self.clerks.calls[call];
-                match &call.outcome {
-                    Some(Ok(_)) => {}
-                    Some(Err(ClerkError::ScanLost { .. })) if self.now_us < end_us => nodes.push(node),
-                    outcome => {
-                        broken(FailureKind::Liveness, "a cluster without faults serves", format!("{call}: {}", ended(outcome.as_ref())))
-                    }
-                }
-            }
-        }
-    }
-
-    /// The state of every member must match the applied writes.
-    fn compare_states(&self) {
-        let ledger = &self.clerks.ledger;
-        for host in self.members() {
-            let Some(node) = &host.process else { continue };
-            let (count, sessions_max) = (node.state().session_count(), self.plan.workload.bounds.sessions_max);
             must!(
-                count <= sessions_max as u64,
-                "sessions are bounded",
-                "{} has {count}, and the limit is {sessions_max}",
-                host.identity.name
+                held.as_ref() == known,
+                "replicas hold the applied writes",
+                "{name} has for key {}: {}",
+                shown(key),
+                instead(held.as_ref(), known)
             );
-            let (level, known) = (node.state().level(), &ledger.levels);
+        }
+    }
+}
+
+/// A call that ended as "not done" had no effect, and no call took effect twice, even if it was sent under several numbers.
+pub(crate) fn judge_outcomes(world: &World) {
+    for call in &world.clerks.calls {
+        let effects: Vec<Index> = call.identities.iter().filter_map(|identity| world.clerks.ledger.effect(identity)).collect();
+        must!(effects.len() <= 1, "a call takes effect once", "{call} took effect at {}", list(&effects));
+        if let Some(Err(ClerkError::NotDone { endpoints })) = &call.outcome {
             must!(
-                (level.level, level.pinned) == (known.level, known.pinned) && level.level <= host.program,
-                "all nodes are at the level of the cluster",
-                "{} has {level:?}, and a program for {}; the cluster is at {}, pinned at {:?}",
-                host.identity.name,
-                host.program,
-                known.level,
-                known.pinned
+                effects.is_empty(),
+                "a call that ended as not done has no effect",
+                "{call} took effect at {}: {}",
+                list(&effects),
+                tried(endpoints)
             );
-            for key in ledger.keys() {
-                let (held, known) = (node.state().get(key).map(timeless), ledger.value(key));
-                let name = &host.identity.name;
+        }
+        if let (Some(fence), Some(fenced_at)) = (call.fence, call.fenced_at) {
+            let late = world.clerks.ledger.effects_before(fence).find(|(_, at)| fenced_at < **at);
+            if let Some((late, at)) = late {
+                let (fence, late) = (Named(fence), Named(*late));
                 must!(
-                    held.as_ref() == known,
-                    "replicas hold the applied writes",
-                    "{name} has for key {}: {}",
-                    shown(key),
-                    instead(held.as_ref(), known)
+                    false,
+                    "no write of a load takes effect after its fence",
+                    "{fence} took effect at {fenced_at}, and then {late} at {at}"
                 );
             }
         }
     }
+}
 
-    /// A call that ended as "not done" had no effect, and no call took effect twice, even if it was sent under several numbers.
-    pub(crate) fn judge_outcomes(&self) {
-        for call in &self.clerks.calls {
-            let effects: Vec<Index> = call.identities.iter().filter_map(|identity| self.clerks.ledger.effect(identity)).collect();
-            must!(effects.len() <= 1, "a call takes effect once", "{call} took effect at {}", list(&effects));
-            if let Some(Err(ClerkError::NotDone { endpoints })) = &call.outcome {
-                must!(
-                    effects.is_empty(),
-                    "a call that ended as not done has no effect",
-                    "{call} took effect at {}: {}",
-                    list(&effects),
-                    tried(endpoints)
-                );
-            }
-            if let (Some(fence), Some(fenced_at)) = (call.fence, call.fenced_at) {
-                let late = self.clerks.ledger.effects_before(fence).find(|(_, at)| fenced_at < **at);
-                if let Some((late, at)) = late {
-                    let (fence, late) = (Named(fence), Named(*late));
-                    must!(
-                        false,
-                        "no write of a load takes effect after its fence",
-                        "{fence} took effect at {fenced_at}, and then {late} at {at}"
-                    );
-                }
-            }
-        }
+/// With positions the order of the operations is known, and checking it is fast. For some seeds the checker must also find an order without
+/// positions, within its limits.
+pub(crate) fn judge_history(world: &mut World) {
+    let clerks = &world.clerks;
+    let verdict = checker::check(&history(&clerks.calls, Some(&clerks.ledger)), &Limits::default());
+    if let Verdict::Unknown(why) = verdict {
+        broken(FailureKind::Undecided, "linearizable", why.to_string());
     }
-
-    /// With positions the order of the operations is known, and checking it is fast. For some seeds the checker must also find an order without
-    /// positions, within its limits.
-    pub(crate) fn judge_history(&mut self) {
-        let clerks = &self.clerks;
-        let verdict = checker::check(&history(&clerks.calls, Some(&clerks.ledger)), &Limits::default());
-        if let Verdict::Unknown(why) = verdict {
-            broken(FailureKind::Undecided, "linearizable", why.to_string());
-        }
-        hold(&verdict);
-        if self.plan.seed.is_multiple_of(ANSWERS_ALONE_EVERY) {
-            // Checking each key alone is sufficient (Herlihy and Wing 1990, locality), and one key with too many concurrent calls hides no other.
-            let answers = history(&clerks.calls, None).without_positions();
-            for key in clerks.ledger.keys().map(|key| shorten(key)) {
-                let mut of_key = History::new();
-                for op in answers.ops().iter().filter_map(|op| on_key(op, &key)) {
-                    of_key.push(op).expect("it was one already");
-                }
-                let verdict = checker::check(&of_key, &ANSWERS_ALONE);
-                hold(&verdict);
-                *(if verdict == Verdict::Linearizable { &mut self.report.keys_alone } else { &mut self.report.keys_given_up }) += 1;
+    hold(&verdict);
+    if world.plan.seed.is_multiple_of(ANSWERS_ALONE_EVERY) {
+        // Checking each key alone is sufficient (Herlihy and Wing 1990, locality), and one key with too many concurrent calls hides no other.
+        let answers = history(&clerks.calls, None).without_positions();
+        for key in clerks.ledger.keys().map(|key| shorten(key)) {
+            let mut of_key = History::new();
+            for op in answers.ops().iter().filter_map(|op| on_key(op, &key)) {
+                of_key.push(op).expect("it was one already");
             }
-            // Transactions and scans connect keys: together they may contradict each other although each key is correct.
-            hold(&checker::check(&answers, &ANSWERS_ALONE));
+            let verdict = checker::check(&of_key, &ANSWERS_ALONE);
+            hold(&verdict);
+            *(if verdict == Verdict::Linearizable { &mut world.report.keys_alone } else { &mut world.report.keys_given_up }) += 1;
         }
+        // Transactions and scans connect keys: together they may contradict each other although each key is correct.
+        hold(&checker::check(&answers, &ANSWERS_ALONE));
     }
 }
 

@@ -30,213 +30,205 @@ const LAST_WRITE_AGAIN_US: u64 = 100_000;
 /// No client writes this value: a compare-and-swap that expects it always fails.
 const NEVER_WRITTEN: &[u8] = b"never written";
 
-impl World {
-    /// A request has reached a node.
-    pub(crate) fn note_request(&mut self, request: &Request<'_>) {
-        if let Request::Write { command } = request
-            && let Ok(Command::Write { call, .. }) = Command::decode(command)
-        {
-            let is_first = self.clerks.asked.insert((call.session, call.seq));
-            self.report.retries += u64::from(!is_first);
-        }
+/// A request has reached a node.
+pub(crate) fn note_request(world: &mut World, request: &Request<'_>) {
+    if let Request::Write { command } = request
+        && let Ok(Command::Write { call, .. }) = Command::decode(command)
+    {
+        let is_first = world.clerks.asked.insert((call.session, call.seq));
+        world.report.retries += u64::from(!is_first);
     }
+}
 
-    /// A call has ended. It may still be resumed.
-    pub(crate) fn note_outcome(&mut self, place: usize) {
-        let call = &mut self.clerks.calls[place];
-        call.fenced_at = match &call.outcome {
-            Some(Ok(Answer::Written(written))) => Some(written.position),
-            // Its session has been evicted, so no earlier call of the session can take effect any more.
-            Some(Err(ClerkError::Unknown { resume: None, .. })) => Some(self.clerks.ledger.last_index()),
-            _ => None,
-        };
-        if call.resumed() {
-            self.report.settled += u64::from(matches!(call.outcome, Some(Ok(_))));
-            self.report.expired += u64::from(matches!(call.outcome, Some(Err(ClerkError::Unknown { resume: None, .. }))));
+/// A call has ended. It may still be resumed.
+pub(crate) fn note_outcome(world: &mut World, place: usize) {
+    let call = &mut world.clerks.calls[place];
+    call.fenced_at = match &call.outcome {
+        Some(Ok(Answer::Written(written))) => Some(written.position),
+        // Its session has been evicted, so no earlier call of the session can take effect any more.
+        Some(Err(ClerkError::Unknown { resume: None, .. })) => Some(world.clerks.ledger.last_index()),
+        _ => None,
+    };
+    if call.resumed() {
+        world.report.settled += u64::from(matches!(call.outcome, Some(Ok(_))));
+        world.report.expired += u64::from(matches!(call.outcome, Some(Err(ClerkError::Unknown { resume: None, .. }))));
+    }
+    check_forgotten(world, place);
+    let call = &world.clerks.calls[place];
+    let (ledger, report) = (&world.clerks.ledger, &mut world.report);
+    report.calls += 1;
+    match call.outcome.as_ref().expect("it is over") {
+        Ok(Answer::Written(written)) => {
+            report.acknowledged += 1;
+            check_write(call, written, ledger);
+            report.committed += u64::from(written.outcome == WriteOutcome::Committed);
+            report.checks_failed += u64::from(matches!(written.outcome, WriteOutcome::CheckFailed(_)));
+            if granted_ttl_ms(&call.ask).is_some()
+                && matches!(written.outcome, WriteOutcome::Done | WriteOutcome::Waiting | WriteOutcome::Swapped | WriteOutcome::Committed)
+            {
+                world.clerks.asks.granted(LeaseId::granted_at(written.position));
+            }
+            if matches!(call.ask.op(), Some(Write::Lock(LockOp::Claim { .. }))) {
+                world.clerks.asks.claimed(written.position);
+            }
+            for key in call.ask.op().map(|op| op.keys()).unwrap_or_default() {
+                report.longest_key = report.longest_key.max(key.len());
+                let value = ledger.value_at(key, written.position).map(|value| (&value.value[..], value.version));
+                report.longest_value = report.longest_value.max(value.map_or(0, |(value, _)| value.len()));
+                world.clerks.asks.saw(key, value);
+            }
         }
-        self.check_forgotten(place);
-        let call = &self.clerks.calls[place];
-        let (ledger, report) = (&self.clerks.ledger, &mut self.report);
-        report.calls += 1;
-        match call.outcome.as_ref().expect("it is over") {
-            Ok(Answer::Written(written)) => {
-                report.acknowledged += 1;
-                check_write(call, written, ledger);
-                report.committed += u64::from(written.outcome == WriteOutcome::Committed);
-                report.checks_failed += u64::from(matches!(written.outcome, WriteOutcome::CheckFailed(_)));
-                if granted_ttl_ms(&call.ask).is_some()
-                    && matches!(
-                        written.outcome,
-                        WriteOutcome::Done | WriteOutcome::Waiting | WriteOutcome::Swapped | WriteOutcome::Committed
-                    )
-                {
-                    self.clerks.asks.granted(LeaseId::granted_at(written.position));
+        Ok(Answer::Value { value, position } | Answer::StaleValue { value, position, .. }) => {
+            report.reads += 1;
+            let (Ask::Get { key } | Ask::GetStale { key }) = &call.ask else { panic!("a value answers a get: {:?}", call.ask) };
+            let known = ledger.value_at(key, *position);
+            must!(
+                value.clone().map(timeless).as_ref() == known,
+                "a read shows the state at its position",
+                "{call}, found at {position} {}",
+                instead(value.as_ref(), known)
+            );
+            report.longest_value = report.longest_value.max(value.as_ref().map_or(0, |value| value.value.len()));
+            world.clerks.asks.saw(key, value.as_ref().map(|value| (&value.value[..], value.version)));
+        }
+        Ok(Answer::Page { page, .. }) => {
+            report.scans += 1;
+            let shown = page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version));
+            let differs = match &call.ask {
+                Ask::Scan(range) => first_difference(shown, expected(range, page.position, ledger)),
+                Ask::GetMany { keys, .. } => {
+                    let value = |key: &'_ Vec<u8>| ledger.value_at(key, page.position).map(|value| (value.value.clone(), value.version));
+                    let known: Vec<_> = keys.iter().filter_map(|key| Some((key, value(key)?))).collect();
+                    first_difference(shown, known.iter().map(|(key, (value, version))| (&key[..], &value[..], *version)))
                 }
-                if matches!(call.ask.op(), Some(Write::Lock(LockOp::Claim { .. }))) {
-                    self.clerks.asks.claimed(written.position);
+                other => panic!("a page answers a scan: {other:?}"),
+            };
+            must!(
+                differs.is_none(),
+                "a scan shows the state at its position",
+                "{call}, at {}: {}",
+                page.position,
+                differs.unwrap_or_default()
+            );
+            if let Ask::GetMany { keys, .. } = &call.ask {
+                for key in keys {
+                    world.clerks.asks.saw(key, ledger.value_at(key, page.position).map(|value| (&value.value[..], value.version)));
                 }
-                for key in call.ask.op().map(|op| op.keys()).unwrap_or_default() {
-                    report.longest_key = report.longest_key.max(key.len());
-                    let value = ledger.value_at(key, written.position).map(|value| (&value.value[..], value.version));
-                    report.longest_value = report.longest_value.max(value.map_or(0, |(value, _)| value.len()));
-                    self.clerks.asks.saw(key, value);
-                }
+                let has_all_accounts = bank::accounts().eq(keys.iter().cloned());
+                let wrong = has_all_accounts.then(|| bank::wrong_total(page.items.iter().map(|item| &item.value[..]))).flatten();
+                must!(wrong.is_none(), "transfers keep the total", "{call}, at {}: {}", page.position, wrong.unwrap_or_default());
             }
-            Ok(Answer::Value { value, position } | Answer::StaleValue { value, position, .. }) => {
-                report.reads += 1;
-                let (Ask::Get { key } | Ask::GetStale { key }) = &call.ask else { panic!("a value answers a get: {:?}", call.ask) };
-                let known = ledger.value_at(key, *position);
-                must!(
-                    value.clone().map(timeless).as_ref() == known,
-                    "a read shows the state at its position",
-                    "{call}, found at {position} {}",
-                    instead(value.as_ref(), known)
-                );
-                report.longest_value = report.longest_value.max(value.as_ref().map_or(0, |value| value.value.len()));
-                self.clerks.asks.saw(key, value.as_ref().map(|value| (&value.value[..], value.version)));
+        }
+        Ok(Answer::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
+        Ok(Answer::Changed { .. }) if matches!(call.ask, Ask::PinLevel { .. }) => report.effects[Effect::LevelPinned] += 1,
+        Ok(Answer::Changed { .. }) => must!(!is_impossible(&call.ask), "an impossible change of the members is refused", "{call}"),
+        Err(ClerkError::Declined { .. }) => report.effects[Effect::ChangeRefused] += u64::from(is_impossible(&call.ask)),
+        Ok(Answer::Changes { position, changes }) => {
+            report.changes += changes.len() as u64;
+            watches::check(call, *position, changes, ledger);
+        }
+        Err(ClerkError::PositionGone { .. }) => report.positions_gone += 1,
+        Ok(Answer::Claim(state)) => {
+            let Ask::WaitLock { name, token, .. } = &call.ask else { panic!("it answers who waits for a lock: {:?}", call.ask) };
+            let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
+            // Once it holds the lock, it does so until it ends.
+            let is_true = match state {
+                ClaimState::Held => holds != Some(false),
+                ClaimState::Ended => holds.is_none(),
+                ClaimState::Waiting | ClaimState::Unwanted => true,
+            };
+            must!(is_true, "a lock has the holder that is named", "{call}: {state:?}, and it is {holds:?}");
+        }
+        Ok(
+            Answer::Status(_)
+            | Answer::Leases { .. }
+            | Answer::Locks { .. }
+            | Answer::Users(_)
+            | Answer::Caller { .. }
+            | Answer::Backup { .. },
+        ) => {}
+        Err(ClerkError::Unknown { .. }) => {
+            report.unknown += 1;
+            // The operator may switch off a removed node that has just taken the write. A session that began at its old state may have expired.
+            if world.last_write == Some(place) && world.member_change.is_some() {
+                report.last_writes_lost += 1;
+                world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
             }
-            Ok(Answer::Page { page, .. }) => {
-                report.scans += 1;
-                let shown = page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version));
-                let differs = match &call.ask {
-                    Ask::Scan(range) => first_difference(shown, expected(range, page.position, ledger)),
-                    Ask::GetMany { keys, .. } => {
-                        let value =
-                            |key: &'_ Vec<u8>| ledger.value_at(key, page.position).map(|value| (value.value.clone(), value.version));
-                        let known: Vec<_> = keys.iter().filter_map(|key| Some((key, value(key)?))).collect();
-                        first_difference(shown, known.iter().map(|(key, (value, version))| (&key[..], &value[..], *version)))
-                    }
-                    other => panic!("a page answers a scan: {other:?}"),
-                };
-                must!(
-                    differs.is_none(),
-                    "a scan shows the state at its position",
-                    "{call}, at {}: {}",
-                    page.position,
-                    differs.unwrap_or_default()
-                );
-                if let Ask::GetMany { keys, .. } = &call.ask {
-                    for key in keys {
-                        self.clerks.asks.saw(key, ledger.value_at(key, page.position).map(|value| (&value.value[..], value.version)));
-                    }
-                    let has_all_accounts = bank::accounts().eq(keys.iter().cloned());
-                    let wrong = has_all_accounts.then(|| bank::wrong_total(page.items.iter().map(|item| &item.value[..]))).flatten();
-                    must!(wrong.is_none(), "transfers keep the total", "{call}, at {}: {}", page.position, wrong.unwrap_or_default());
-                }
+        }
+        Err(ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } | ClerkError::Conflict { .. } | ClerkError::BufferLost { .. }) => {
+            report.not_done += 1;
+            if world.last_write == Some(place) {
+                world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
             }
-            Ok(Answer::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
-            Ok(Answer::Changed { .. }) if matches!(call.ask, Ask::PinLevel { .. }) => report.effects[Effect::LevelPinned] += 1,
-            Ok(Answer::Changed { .. }) => must!(!is_impossible(&call.ask), "an impossible change of the members is refused", "{call}"),
-            Err(ClerkError::Declined { .. }) => report.effects[Effect::ChangeRefused] += u64::from(is_impossible(&call.ask)),
-            Ok(Answer::Changes { position, changes }) => {
-                report.changes += changes.len() as u64;
-                watches::check(call, *position, changes, ledger);
-            }
-            Err(ClerkError::PositionGone { .. }) => report.positions_gone += 1,
-            Ok(Answer::Claim(state)) => {
-                let Ask::WaitLock { name, token, .. } = &call.ask else { panic!("it answers who waits for a lock: {:?}", call.ask) };
-                let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
-                // Once it holds the lock, it does so until it ends.
-                let is_true = match state {
-                    ClaimState::Held => holds != Some(false),
-                    ClaimState::Ended => holds.is_none(),
-                    ClaimState::Waiting | ClaimState::Unwanted => true,
-                };
-                must!(is_true, "a lock has the holder that is named", "{call}: {state:?}, and it is {holds:?}");
-            }
-            Ok(
-                Answer::Status(_)
-                | Answer::Leases { .. }
-                | Answer::Locks { .. }
-                | Answer::Users(_)
-                | Answer::Caller { .. }
-                | Answer::Backup { .. },
-            ) => {}
-            Err(ClerkError::Unknown { .. }) => {
-                report.unknown += 1;
-                // The operator may switch off a removed node that has just taken the write. A session that began at its old state may have expired.
-                if self.last_write == Some(place) && self.member_change.is_some() {
-                    report.last_writes_lost += 1;
-                    self.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
-                }
-            }
-            Err(ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } | ClerkError::Conflict { .. } | ClerkError::BufferLost { .. }) => {
-                report.not_done += 1;
-                if self.last_write == Some(place) {
-                    self.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
-                }
-            }
-            Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }) => {
-                report.too_long += 1;
-                let Some(Write::Append { key, value }) = call.ask.op() else { panic!("it was not too long when it was sent: {call}") };
-                let longest = ledger.longest(key);
-                must!(
-                    VALUE_LEN_MAX < longest + value.len(),
-                    "only values that would be too long are refused as too long",
-                    "{call}: {longest} bytes were there"
-                );
-            }
-            Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => {
-                let Ask::GetMany { keys, .. } = &call.ask else { panic!("it was not too large when it was sent: {call}") };
-                let longest: usize = keys.iter().map(|key| ledger.longest(key)).sum();
-                must!(VALUES_LEN_MAX < longest, "only values that are too large together are refused", "{call}: at most {longest} bytes");
-            }
-            Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
-                let is_new = call.ask.op().is_some_and(|op| op.level() > 1);
-                must!(is_new, "only an operation above the level is refused because of it", "{call}");
-            }
-            Err(error) => {
-                panic!("nothing that is asked here should end so: {error}")
-            }
+        }
+        Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }) => {
+            report.too_long += 1;
+            let Some(Write::Append { key, value }) = call.ask.op() else { panic!("it was not too long when it was sent: {call}") };
+            let longest = ledger.longest(key);
+            must!(
+                VALUE_LEN_MAX < longest + value.len(),
+                "only values that would be too long are refused as too long",
+                "{call}: {longest} bytes were there"
+            );
+        }
+        Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => {
+            let Ask::GetMany { keys, .. } = &call.ask else { panic!("it was not too large when it was sent: {call}") };
+            let longest: usize = keys.iter().map(|key| ledger.longest(key)).sum();
+            must!(VALUES_LEN_MAX < longest, "only values that are too large together are refused", "{call}: at most {longest} bytes");
+        }
+        Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
+            let is_new = call.ask.op().is_some_and(|op| op.level() > 1);
+            must!(is_new, "only an operation above the level is refused because of it", "{call}");
+        }
+        Err(error) => {
+            panic!("nothing that is asked here should end so: {error}")
         }
     }
 }
 
-impl World {
-    /// A lease has ended by itself: its whole time must have passed since the last renewal that succeeded was requested.
-    pub(crate) fn check_timed_out(&self, lease: LeaseId) {
-        let fastest_permille = self.plan.clocks.iter().map(|clock| clock.rate_permille).max().unwrap_or(1_000);
-        for call in &self.clerks.calls {
-            let Some(Ok(Answer::Written(written))) = &call.outcome else { continue };
-            let grants = LeaseId::granted_at(written.position) == lease;
-            let ttl_ms = match call.ask.op() {
-                _ if grants => granted_ttl_ms(&call.ask),
-                Some(Write::Lease(LeaseOp::Keep { lease: kept })) if kept == lease && written.outcome == WriteOutcome::Done => {
-                    self.ttl_ms(lease)
-                }
-                _ => None,
-            };
-            let is_lost = call.identities.iter().all(|identity| self.clerks.ledger.possible_effect(identity).is_none());
-            let Some(ttl_ms) = ttl_ms.filter(|_| !is_lost) else { continue };
-            let passed_us = self.now_us - call.called_us;
-            must!(
-                ttl_ms * 1_000_000 <= passed_us * fastest_permille,
-                "a lease never ends early",
-                "lease {lease} of {ttl_ms} ms has ended {passed_us} us after {call}"
-            );
-        }
-    }
-
-    /// The time of a lease that a clerk has got.
-    fn ttl_ms(&self, lease: LeaseId) -> Option<u64> {
-        self.clerks.calls.iter().find_map(|call| match &call.outcome {
-            Some(Ok(Answer::Written(written))) if LeaseId::granted_at(written.position) == lease => granted_ttl_ms(&call.ask),
+/// A lease has ended by itself: its whole time must have passed since the last renewal that succeeded was requested.
+pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
+    let fastest_permille = world.plan.clocks.iter().map(|clock| clock.rate_permille).max().unwrap_or(1_000);
+    for call in &world.clerks.calls {
+        let Some(Ok(Answer::Written(written))) = &call.outcome else { continue };
+        let grants = LeaseId::granted_at(written.position) == lease;
+        let ttl_ms = match call.ask.op() {
+            _ if grants => granted_ttl_ms(&call.ask),
+            Some(Write::Lease(LeaseOp::Keep { lease: kept })) if kept == lease && written.outcome == WriteOutcome::Done => {
+                ttl_ms(world, lease)
+            }
             _ => None,
-        })
+        };
+        let is_lost = call.identities.iter().all(|identity| world.clerks.ledger.possible_effect(identity).is_none());
+        let Some(ttl_ms) = ttl_ms.filter(|_| !is_lost) else { continue };
+        let passed_us = world.now_us - call.called_us;
+        must!(
+            ttl_ms * 1_000_000 <= passed_us * fastest_permille,
+            "a lease never ends early",
+            "lease {lease} of {ttl_ms} ms has ended {passed_us} us after {call}"
+        );
     }
+}
 
-    /// A client may be told that a call can never be settled only if its session has been evicted, or if a fence follows the call.
-    fn check_forgotten(&self, place: usize) {
-        let call = &self.clerks.calls[place];
-        let Some(Err(ClerkError::Unknown { resume: None, endpoints })) = &call.outcome else { return };
-        if call.ask.op().is_none() {
-            return; // a request of an operator has no session
-        }
-        let is_forgotten = endpoints.iter().any(|tried| tried.reason == Reason::SessionExpired);
-        let is_of = |(session, _): Identity| call.identities.iter().any(|identity| identity.0 == session);
-        let is_fenced = || self.clerks.calls.iter().filter_map(|other| other.fence).any(is_of);
-        must!(is_forgotten || is_fenced(), "a call can be settled until its session is evicted", "{call}: {}", tried(endpoints));
+/// The time of a lease that a clerk has got.
+fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
+    world.clerks.calls.iter().find_map(|call| match &call.outcome {
+        Some(Ok(Answer::Written(written))) if LeaseId::granted_at(written.position) == lease => granted_ttl_ms(&call.ask),
+        _ => None,
+    })
+}
+
+/// A client may be told that a call can never be settled only if its session has been evicted, or if a fence follows the call.
+fn check_forgotten(world: &World, place: usize) {
+    let call = &world.clerks.calls[place];
+    let Some(Err(ClerkError::Unknown { resume: None, endpoints })) = &call.outcome else { return };
+    if call.ask.op().is_none() {
+        return; // a request of an operator has no session
     }
+    let is_forgotten = endpoints.iter().any(|tried| tried.reason == Reason::SessionExpired);
+    let is_of = |(session, _): Identity| call.identities.iter().any(|identity| identity.0 == session);
+    let is_fenced = || world.clerks.calls.iter().filter_map(|other| other.fence).any(is_of);
+    must!(is_forgotten || is_fenced(), "a call can be settled until its session is evicted", "{call}: {}", tried(endpoints));
 }
 
 /// The time of the lease that this call grants.

@@ -116,25 +116,23 @@ impl Checker {
     }
 }
 
-impl World {
-    /// A node sends a reply to a client.
-    pub(crate) fn check_reply(&mut self, node: usize, client: ClientId, request_id: u64, reply: &Reply) {
-        let id = self.hosts[node].identity.node;
-        let Reply::Written(written) = reply else { return self.checker.answered(id, client, request_id, reply) };
-        let hosts = &self.hosts;
-        self.checker.acknowledged(id, written.position, |member, entry| is_held(hosts, member, entry));
-    }
+/// A node sends a reply to a client.
+pub(crate) fn check_reply(world: &mut World, node: usize, client: ClientId, request_id: u64, reply: &Reply) {
+    let id = world.hosts[node].identity.node;
+    let Reply::Written(written) = reply else { return world.checker.answered(id, client, request_id, reply) };
+    let hosts = &world.hosts;
+    world.checker.acknowledged(id, written.position, |member, entry| is_held(hosts, member, entry));
+}
 
-    /// The disk of a node holds less than before. The newest acknowledged write, and with it all earlier ones, must still be on a majority of
-    /// disks.
-    pub(crate) fn check_acknowledged(&self, node: usize) {
-        if self.hosts[node].is_former {
-            return; // the writes of its cluster are lost
-        }
-        if let Some(entry) = self.checker.newest_acknowledged() {
-            let id = self.hosts[node].identity.node;
-            self.checker.is_on_a_majority(id, entry, |member| is_held(&self.hosts, member, entry));
-        }
+/// The disk of a node holds less than before. The newest acknowledged write, and with it all earlier ones, must still be on a majority of
+/// disks.
+pub(crate) fn check_acknowledged(world: &World, node: usize) {
+    if world.hosts[node].is_former {
+        return; // the writes of its cluster are lost
+    }
+    if let Some(entry) = world.checker.newest_acknowledged() {
+        let id = world.hosts[node].identity.node;
+        world.checker.is_on_a_majority(id, entry, |member| is_held(&world.hosts, member, entry));
     }
 }
 

@@ -12,11 +12,14 @@ use wire::client::Reply;
 use wire::command::SessionId;
 use wire::{Item, WriteOutcome, Written};
 
+use crate::checks::history;
 use crate::checks::ledger::{Identity, Ledger};
 use crate::clients::caches::{Cache, OwnWrite};
 use crate::clients::connections::Connections;
 use crate::clients::follower::Follower;
 use crate::clients::workload::{Asks, range};
+use crate::clients::{caches, connections};
+use crate::faults::recovery;
 use crate::report::trace::{Seconds, tell};
 use crate::report::words::{Scans, ShowOp, shown};
 use crate::world::World;
@@ -193,448 +196,446 @@ const RESUMES_MAX: u32 = 2;
 /// The longest timeout of a follower's call. Its watches wait for half of it.
 const FOLLOWER_TIMEOUT_US_MAX: u64 = 10_000_000;
 
-impl World {
-    /// Creates the clerks of the workload.
-    pub(crate) fn start_workload(&mut self) {
-        for place in 0..self.plan.workload.clerk_count {
-            let follower = self.new_follower(place);
-            let clerk = self.hire(place, follower);
-            self.clerks.hired.push(clerk);
+/// Creates the clerks of the workload.
+pub(crate) fn start_workload(world: &mut World) {
+    for place in 0..world.plan.workload.clerk_count {
+        let follower = new_follower(world, place);
+        let clerk = hire(world, place, follower);
+        world.clerks.hired.push(clerk);
+    }
+    if world.plan.workload.clerk_count > 0 {
+        world.after(0, Event::Clerks(Due::Call));
+    }
+    next_clerk_fault(world);
+}
+
+/// The follower that the clerk in this place begins with.
+fn new_follower(world: &mut World, place: usize) -> Option<Follower> {
+    let workload = &world.plan.workload;
+    (place < workload.follower_count).then(|| Follower::new(range(workload, &mut world.clerks.rng)))
+}
+
+/// Adds a clerk of the workload.
+fn hire(world: &mut World, place: usize, follower: Option<Follower>) -> u64 {
+    let (number, cache) = (add_clerk(world, None), caches::new_cache(world, place));
+    let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
+    (clerk.follower, clerk.cache) = (follower, cache);
+    follow(world, number);
+    pump(world, number);
+    number
+}
+
+/// Adds a clerk that knows all nodes, or only this one.
+pub(crate) fn add_clerk(world: &mut World, node: Option<usize>) -> u64 {
+    let first = world.clerks.rng.usize(0..world.hosts.len());
+    let nodes = match node {
+        Some(node) => vec![node],
+        None => (0..world.hosts.len()).map(|place| (first + place) % world.hosts.len()).collect(),
+    };
+    add_clerk_of(world, nodes)
+}
+
+/// Adds a clerk that knows these nodes, in this order.
+pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
+    world.clerks.last_clerk += 1;
+    let number = world.clerks.last_clerk;
+    let rng = &mut world.clerks.rng;
+    let endpoints = nodes.into_iter().map(|node| world.hosts[node].address.for_clients()).collect();
+    let timeouts = world.plan.workload.timeouts;
+    let (session, seed) = (SessionId(rng.u128(..)), rng.u64(..));
+    let is_loader = world.conditions.is_none() && rng.bool();
+    let mut core = Core::new(CoreConfig { endpoints, session, seed, cluster_id: None, token: None, timeouts });
+    if is_loader {
+        core.hold_session();
+    }
+    let clerk = Clerk {
+        core,
+        tick_us: None,
+        connections: BTreeMap::new(),
+        in_flight: BTreeMap::new(),
+        cut_from: BTreeSet::new(),
+        hears: None,
+        unknown_count: 0,
+        follower: None,
+        cache: None,
+        is_guest: false,
+        is_loader,
+    };
+    world.clerks.living.insert(number, clerk);
+    number
+}
+
+/// Begins a call; returns its index in `clerks.calls`.
+pub(crate) fn submit(world: &mut World, number: u64, ask: Ask, timeout_us: u64) -> usize {
+    if let Some(answer) = caches::read_cached(world, number, &ask) {
+        let place = note_call(world, number, ask, timeout_us);
+        let record = &mut world.clerks.calls[place];
+        (record.returned_us, record.outcome) = (Some(world.now_us), Some(Ok(answer)));
+        history::note_outcome(world, place);
+        return place;
+    }
+    let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
+    let checked = clerk.cache.as_mut().and_then(|cache| cache.check_claim(&ask));
+    let (ask, own_write) = checked.map_or((ask, None), |(ask, write)| (ask, Some(write)));
+    submit_checked(world, number, ask, own_write, timeout_us)
+}
+
+/// `own_write`: it checks the clerk's own claim.
+pub(crate) fn submit_checked(world: &mut World, number: u64, ask: Ask, own_write: Option<OwnWrite>, timeout_us: u64) -> usize {
+    let place = note_call(world, number, ask.clone(), timeout_us);
+    let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
+    let call = clerk.core.submit(world.now_us, ask, timeout_us);
+    clerk.in_flight.insert(call, place);
+    if let (Some(cache), Some(write)) = (&mut clerk.cache, own_write) {
+        cache.submitted(call, write);
+    }
+    pump(world, number);
+    place
+}
+
+fn note_call(world: &mut World, number: u64, ask: Ask, timeout_us: u64) -> usize {
+    let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
+    world.clerks.calls.push(Call {
+        clerk: number,
+        unknown_count: clerk.unknown_count,
+        ask,
+        called_us: world.now_us,
+        deadline_us: world.now_us + timeout_us,
+        returned_us: None,
+        outcome: None,
+        identities: Vec::new(),
+        node: None,
+        items: Vec::new(),
+        resumes: 0,
+        fence: None,
+        fenced_at: None,
+    });
+    world.clerks.calls.len() - 1
+}
+
+/// Passes an event to a clerk, if it still exists.
+pub(crate) fn tell(world: &mut World, number: u64, event: impl FnOnce(&mut Core, u64)) {
+    if let Some(clerk) = world.clerks.living.get_mut(&number) {
+        event(&mut clerk.core, world.now_us);
+        pump(world, number);
+    }
+}
+
+/// Carries out the actions of a clerk.
+pub(crate) fn pump(world: &mut World, number: u64) {
+    caches::keep_up(world, number);
+    while let Some(clerk) = world.clerks.living.get_mut(&number) {
+        let actions = clerk.core.take_actions();
+        if actions.is_empty() {
+            break;
         }
-        if self.plan.workload.clerk_count > 0 {
-            self.after(0, Event::Clerks(Due::Call));
-        }
-        self.next_clerk_fault();
-    }
-
-    /// The follower that the clerk in this place begins with.
-    fn new_follower(&mut self, place: usize) -> Option<Follower> {
-        let workload = &self.plan.workload;
-        (place < workload.follower_count).then(|| Follower::new(range(workload, &mut self.clerks.rng)))
-    }
-
-    /// Adds a clerk of the workload.
-    fn hire(&mut self, place: usize, follower: Option<Follower>) -> u64 {
-        let (number, cache) = (self.add_clerk(None), self.new_cache(place));
-        let clerk = self.clerks.living.get_mut(&number).expect("it was just added");
-        (clerk.follower, clerk.cache) = (follower, cache);
-        self.follow(number);
-        self.pump(number);
-        number
-    }
-
-    /// Adds a clerk that knows all nodes, or only this one.
-    pub(crate) fn add_clerk(&mut self, node: Option<usize>) -> u64 {
-        let first = self.clerks.rng.usize(0..self.hosts.len());
-        let nodes = match node {
-            Some(node) => vec![node],
-            None => (0..self.hosts.len()).map(|place| (first + place) % self.hosts.len()).collect(),
-        };
-        self.add_clerk_of(nodes)
-    }
-
-    /// Adds a clerk that knows these nodes, in this order.
-    pub(crate) fn add_clerk_of(&mut self, nodes: Vec<usize>) -> u64 {
-        self.clerks.last_clerk += 1;
-        let number = self.clerks.last_clerk;
-        let rng = &mut self.clerks.rng;
-        let endpoints = nodes.into_iter().map(|node| self.hosts[node].address.for_clients()).collect();
-        let timeouts = self.plan.workload.timeouts;
-        let (session, seed) = (SessionId(rng.u128(..)), rng.u64(..));
-        let is_loader = self.conditions.is_none() && rng.bool();
-        let mut core = Core::new(CoreConfig { endpoints, session, seed, cluster_id: None, token: None, timeouts });
-        if is_loader {
-            core.hold_session();
-        }
-        let clerk = Clerk {
-            core,
-            tick_us: None,
-            connections: BTreeMap::new(),
-            in_flight: BTreeMap::new(),
-            cut_from: BTreeSet::new(),
-            hears: None,
-            unknown_count: 0,
-            follower: None,
-            cache: None,
-            is_guest: false,
-            is_loader,
-        };
-        self.clerks.living.insert(number, clerk);
-        number
-    }
-
-    /// Begins a call; returns its index in `clerks.calls`.
-    pub(crate) fn submit(&mut self, number: u64, ask: Ask, timeout_us: u64) -> usize {
-        if let Some(answer) = self.read_cached(number, &ask) {
-            let place = self.note_call(number, ask, timeout_us);
-            let record = &mut self.clerks.calls[place];
-            (record.returned_us, record.outcome) = (Some(self.now_us), Some(Ok(answer)));
-            self.note_outcome(place);
-            return place;
-        }
-        let clerk = self.clerks.living.get_mut(&number).expect("a living clerk");
-        let checked = clerk.cache.as_mut().and_then(|cache| cache.check_claim(&ask));
-        let (ask, own_write) = checked.map_or((ask, None), |(ask, write)| (ask, Some(write)));
-        self.submit_checked(number, ask, own_write, timeout_us)
-    }
-
-    /// `own_write`: it checks the clerk's own claim.
-    pub(crate) fn submit_checked(&mut self, number: u64, ask: Ask, own_write: Option<OwnWrite>, timeout_us: u64) -> usize {
-        let place = self.note_call(number, ask.clone(), timeout_us);
-        let clerk = self.clerks.living.get_mut(&number).expect("a living clerk");
-        let call = clerk.core.submit(self.now_us, ask, timeout_us);
-        clerk.in_flight.insert(call, place);
-        if let (Some(cache), Some(write)) = (&mut clerk.cache, own_write) {
-            cache.submitted(call, write);
-        }
-        self.pump(number);
-        place
-    }
-
-    fn note_call(&mut self, number: u64, ask: Ask, timeout_us: u64) -> usize {
-        let clerk = self.clerks.living.get_mut(&number).expect("a living clerk");
-        self.clerks.calls.push(Call {
-            clerk: number,
-            unknown_count: clerk.unknown_count,
-            ask,
-            called_us: self.now_us,
-            deadline_us: self.now_us + timeout_us,
-            returned_us: None,
-            outcome: None,
-            identities: Vec::new(),
-            node: None,
-            items: Vec::new(),
-            resumes: 0,
-            fence: None,
-            fenced_at: None,
-        });
-        self.clerks.calls.len() - 1
-    }
-
-    /// Passes an event to a clerk, if it still exists.
-    pub(crate) fn tell(&mut self, number: u64, event: impl FnOnce(&mut Core, u64)) {
-        if let Some(clerk) = self.clerks.living.get_mut(&number) {
-            event(&mut clerk.core, self.now_us);
-            self.pump(number);
-        }
-    }
-
-    /// Carries out the actions of a clerk.
-    pub(crate) fn pump(&mut self, number: u64) {
-        self.keep_up(number);
-        while let Some(clerk) = self.clerks.living.get_mut(&number) {
-            let actions = clerk.core.take_actions();
-            if actions.is_empty() {
-                break;
-            }
-            // A write gets its number when it is sent, and can get another one only when it is sent again.
-            for action in &actions {
-                if let Action::Send { call: Some(call), .. } = action
-                    && let (Some(place), Some(identity)) = (clerk.in_flight.get(call), clerk.core.identity(*call))
-                    && let identities = &mut self.clerks.calls[*place].identities
-                    && !identities.contains(&identity)
-                {
-                    identities.push(identity);
-                }
-            }
-            for action in actions {
-                self.act(number, action);
-            }
-            self.keep_up(number);
-        }
-        let Some(clerk) = self.clerks.living.get_mut(&number) else { return };
-        clerk.hears = None;
-        if clerk.is_guest && clerk.in_flight.is_empty() {
-            return self.remove_clerk(number, false);
-        }
-        if let Some(next_us) = clerk.core.next_tick_us()
-            && clerk.tick_us.is_none_or(|tick_us| next_us < tick_us)
-        {
-            let at_us = next_us.max(self.now_us);
-            clerk.tick_us = Some(at_us);
-            self.after(at_us - self.now_us, Event::Clerks(Due::Tick { clerk: number, at_us }));
-        }
-    }
-
-    fn act(&mut self, number: u64, action: Action) {
-        match action {
-            Action::Dial { connection, address } => {
-                let dialled = self.dial(number, connection, &address);
-                if let Some(clerk) = self.clerks.living.get_mut(&number) {
-                    clerk.connections.insert(connection, dialled);
-                }
-            }
-            Action::Send { connection, bytes, .. } => {
-                let dialled = self.clerks.living.get(&number).and_then(|clerk| clerk.connections.get(&connection)).copied();
-                self.send_up(dialled.expect("a clerk sends on what it has dialled"), bytes);
-            }
-            Action::Close { connection } => {
-                let dialled = self.clerks.living.get_mut(&number).and_then(|clerk| clerk.connections.remove(&connection));
-                if let Some(dialled) = dialled {
-                    self.leave_connection(dialled, false);
-                }
-            }
-            Action::Finished { call, outcome } => self.finished(number, call, outcome),
-        }
-    }
-
-    /// Makes the next call of a follower.
-    fn follow(&mut self, number: u64) {
-        let Some(clerk) = self.clerks.living.get_mut(&number) else { return };
-        if let Some(follower) = &mut clerk.follower {
-            let timeout_us = self.clerks.rng.u64(1_000_000..FOLLOWER_TIMEOUT_US_MAX);
-            follower.call = Some(clerk.core.submit(self.now_us, follower.ask(), timeout_us));
-        }
-    }
-
-    fn finished(&mut self, number: u64, call: CallNumber, outcome: Result<Answer, ClerkError>) {
-        let Some(clerk) = self.clerks.living.get_mut(&number) else { return };
-        if let Some(cache) = &mut clerk.cache {
-            let found = cache.found_by(call).to_vec();
-            if cache.finished(self.now_us, call, &outcome) {
-                return self.write_buffer(number);
-            }
-            if let Ok(Answer::Written(Written { outcome: WriteOutcome::Committed, position, .. })) = &outcome {
-                self.check_buffered(number, &found, *position);
+        // A write gets its number when it is sent, and can get another one only when it is sent again.
+        for action in &actions {
+            if let Action::Send { call: Some(call), .. } = action
+                && let (Some(place), Some(identity)) = (clerk.in_flight.get(call), clerk.core.identity(*call))
+                && let identities = &mut world.clerks.calls[*place].identities
+                && !identities.contains(&identity)
+            {
+                identities.push(identity);
             }
         }
-        let Some(clerk) = self.clerks.living.get_mut(&number) else { return };
-        if let Some(follower) = clerk.follower.as_mut().filter(|follower| follower.call == Some(call)) {
-            match outcome {
-                Err(ClerkError::PositionGone { .. }) => {
-                    self.checker.reached.count(&mut vec!["a follower begins again since its position is gone"])
-                }
-                Err(ClerkError::ScanLost { .. }) => self.checker.reached.count(&mut vec!["a follower begins again since its scan is lost"]),
-                _ => {}
+        for action in actions {
+            act(world, number, action);
+        }
+        caches::keep_up(world, number);
+    }
+    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    clerk.hears = None;
+    if clerk.is_guest && clerk.in_flight.is_empty() {
+        return remove_clerk(world, number, false);
+    }
+    if let Some(next_us) = clerk.core.next_tick_us()
+        && clerk.tick_us.is_none_or(|tick_us| next_us < tick_us)
+    {
+        let at_us = next_us.max(world.now_us);
+        clerk.tick_us = Some(at_us);
+        world.after(at_us - world.now_us, Event::Clerks(Due::Tick { clerk: number, at_us }));
+    }
+}
+
+fn act(world: &mut World, number: u64, action: Action) {
+    match action {
+        Action::Dial { connection, address } => {
+            let dialled = connections::dial(world, number, connection, &address);
+            if let Some(clerk) = world.clerks.living.get_mut(&number) {
+                clerk.connections.insert(connection, dialled);
             }
-            self.report.followed += u64::from(follower.take(outcome, &self.clerks.ledger));
-            return self.follow(number);
         }
-        let place = clerk.in_flight.remove(&call).expect("a call finishes once");
-        let record = &mut self.clerks.calls[place];
-        let outcome = match outcome {
-            // A scan is one call, even if it takes several pages.
-            Ok(Answer::Page { mut page, next }) => {
-                self.report.pages += 1;
-                record.items.append(&mut page.items);
-                if let Some(cursor) = next {
-                    let timeout_us = record.deadline_us.saturating_sub(self.now_us);
-                    let next = clerk.core.submit(self.now_us, Ask::ScanNext { cursor }, timeout_us);
-                    clerk.in_flight.insert(next, place);
-                    return;
-                }
-                Ok(Answer::Page { page: Page { items: std::mem::take(&mut record.items), ..page }, next })
+        Action::Send { connection, bytes, .. } => {
+            let dialled = world.clerks.living.get(&number).and_then(|clerk| clerk.connections.get(&connection)).copied();
+            connections::send_up(world, dialled.expect("a clerk sends on what it has dialled"), bytes);
+        }
+        Action::Close { connection } => {
+            let dialled = world.clerks.living.get_mut(&number).and_then(|clerk| clerk.connections.remove(&connection));
+            if let Some(dialled) = dialled {
+                connections::leave_connection(world, dialled, false);
             }
-            outcome => outcome,
-        };
-        record.returned_us = Some(self.now_us);
-        record.node = clerk.hears;
-        clerk.unknown_count += u64::from(matches!(outcome, Err(ClerkError::Unknown { .. })));
-        let token = outcome.as_ref().err().and_then(ClerkError::resume).copied();
-        if let Some(cache) = &mut clerk.cache {
-            cache.learn(&record.ask, &outcome);
         }
-        record.outcome = Some(outcome);
-        // A script itself decides which calls are resumed.
-        if let (Some(token), None) = (token, &self.conditions) {
-            self.maybe_resume_later(place, token);
+        Action::Finished { call, outcome } => finished(world, number, call, outcome),
+    }
+}
+
+/// Makes the next call of a follower.
+fn follow(world: &mut World, number: u64) {
+    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    if let Some(follower) = &mut clerk.follower {
+        let timeout_us = world.clerks.rng.u64(1_000_000..FOLLOWER_TIMEOUT_US_MAX);
+        follower.call = Some(clerk.core.submit(world.now_us, follower.ask(), timeout_us));
+    }
+}
+
+fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<Answer, ClerkError>) {
+    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    if let Some(cache) = &mut clerk.cache {
+        let found = cache.found_by(call).to_vec();
+        if cache.finished(world.now_us, call, &outcome) {
+            return caches::write_buffer(world, number);
         }
-        self.note_outcome(place);
-    }
-
-    // Tokens.
-
-    fn maybe_resume_later(&mut self, place: usize, token: Token) {
-        let record = &mut self.clerks.calls[place];
-        record.resumes += 1;
-        if record.resumes <= RESUMES_MAX && self.clerks.rng.bool() {
-            self.resume_later(place, token);
+        if let Ok(Answer::Written(Written { outcome: WriteOutcome::Committed, position, .. })) = &outcome {
+            caches::check_buffered(world, number, &found, *position);
         }
     }
-
-    fn resume_later(&mut self, place: usize, token: Token) {
-        let rng = &mut self.clerks.rng;
-        let longest_us = if rng.bool() { 200_000 } else { 4_000_000 };
-        // A call that is resumed after the end of the faults is resumed soon, so that the run need not wait for it.
-        let left_us = self.plan.faulty_us.saturating_sub(self.now_us) + 200_000;
-        let delay_us = rng.u64(10_000..longest_us).min(left_us);
-        self.clerks.resumes_due += 1;
-        // The token is printed and parsed, as if a user had copied it.
-        let token = Box::new(token.to_string().parse().expect("a token survives its text"));
-        self.after(delay_us, Event::Clerks(Due::Resume { call: place, token }));
-    }
-
-    /// Interrupts a load. It is resumed with another write; after that one, no earlier write of unknown outcome may take effect.
-    fn interrupt_load(&mut self, number: u64) {
-        let ask = self.clerks.asks.next_write(&self.plan.workload, &mut self.clerks.rng);
-        let digest = Token::digest_of(&ask).expect("a write");
-        let Some(clerk) = self.clerks.living.get_mut(&number).filter(|clerk| clerk.is_loader) else { return };
-        let Some(token) = clerk.core.leave_session(digest) else { return };
-        let place = self.note_call(number, ask, 0);
-        let call = &mut self.clerks.calls[place];
-        call.fence = Some((token.session, token.seq));
-        self.report.fences += 1;
-        self.resume_later(place, token);
-    }
-
-    fn resume(&mut self, place: usize, token: Token) {
-        self.clerks.resumes_due -= 1;
-        if self.hosts.iter().all(|host| host.is_former || host.identity.cluster_id != token.cluster_id) {
-            return; // the cluster of the token was lost
-        }
-        self.report.resumes += 1;
-        let number = self.add_clerk(None);
-        let timeout_us = self.clerks.rng.u64(500_000..3_000_000);
-        let record = &mut self.clerks.calls[place];
-        (record.outcome, record.returned_us) = (None, None);
-        record.deadline_us = self.now_us + timeout_us;
-        let ask = record.ask.clone();
-        let clerk = self.clerks.living.get_mut(&number).expect("it was just added");
-        clerk.is_guest = true;
-        let call = clerk.core.resume(self.now_us, ask, token, timeout_us);
-        clerk.in_flight.insert(call, place);
-        self.pump(number);
-    }
-
-    // Faults of clerks.
-
-    pub(crate) fn handle_due(&mut self, due: Due) {
-        match due {
-            Due::Tick { clerk, at_us } => {
-                let Some(due) = self.clerks.living.get_mut(&clerk).filter(|due| due.tick_us == Some(at_us)) else { return };
-                due.tick_us = None;
-                self.tell(clerk, |core, now_us| core.tick(now_us));
+    let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
+    if let Some(follower) = clerk.follower.as_mut().filter(|follower| follower.call == Some(call)) {
+        match outcome {
+            Err(ClerkError::PositionGone { .. }) => {
+                world.checker.reached.count(&mut vec!["a follower begins again since its position is gone"])
             }
-            Due::Cache { clerk } => self.pump(clerk),
-            Due::Call => self.call(),
-            Due::Resume { call, token } => self.resume(call, *token),
-            Due::LastWrite => self.begin_last_write(),
-            Due::Fault => self.clerk_fault(),
-            Due::Mend { clerk } => {
-                if let Some(clerk) = self.clerks.living.get_mut(&clerk) {
-                    clerk.cut_from.clear();
-                }
+            Err(ClerkError::ScanLost { .. }) => world.checker.reached.count(&mut vec!["a follower begins again since its scan is lost"]),
+            _ => {}
+        }
+        world.report.followed += u64::from(follower.take(outcome, &world.clerks.ledger));
+        return follow(world, number);
+    }
+    let place = clerk.in_flight.remove(&call).expect("a call finishes once");
+    let record = &mut world.clerks.calls[place];
+    let outcome = match outcome {
+        // A scan is one call, even if it takes several pages.
+        Ok(Answer::Page { mut page, next }) => {
+            world.report.pages += 1;
+            record.items.append(&mut page.items);
+            if let Some(cursor) = next {
+                let timeout_us = record.deadline_us.saturating_sub(world.now_us);
+                let next = clerk.core.submit(world.now_us, Ask::ScanNext { cursor }, timeout_us);
+                clerk.in_flight.insert(next, place);
+                return;
+            }
+            Ok(Answer::Page { page: Page { items: std::mem::take(&mut record.items), ..page }, next })
+        }
+        outcome => outcome,
+    };
+    record.returned_us = Some(world.now_us);
+    record.node = clerk.hears;
+    clerk.unknown_count += u64::from(matches!(outcome, Err(ClerkError::Unknown { .. })));
+    let token = outcome.as_ref().err().and_then(ClerkError::resume).copied();
+    if let Some(cache) = &mut clerk.cache {
+        cache.learn(&record.ask, &outcome);
+    }
+    record.outcome = Some(outcome);
+    // A script itself decides which calls are resumed.
+    if let (Some(token), None) = (token, &world.conditions) {
+        maybe_resume_later(world, place, token);
+    }
+    history::note_outcome(world, place);
+}
+
+// Tokens.
+
+fn maybe_resume_later(world: &mut World, place: usize, token: Token) {
+    let record = &mut world.clerks.calls[place];
+    record.resumes += 1;
+    if record.resumes <= RESUMES_MAX && world.clerks.rng.bool() {
+        resume_later(world, place, token);
+    }
+}
+
+fn resume_later(world: &mut World, place: usize, token: Token) {
+    let rng = &mut world.clerks.rng;
+    let longest_us = if rng.bool() { 200_000 } else { 4_000_000 };
+    // A call that is resumed after the end of the faults is resumed soon, so that the run need not wait for it.
+    let left_us = world.plan.faulty_us.saturating_sub(world.now_us) + 200_000;
+    let delay_us = rng.u64(10_000..longest_us).min(left_us);
+    world.clerks.resumes_due += 1;
+    // The token is printed and parsed, as if a user had copied it.
+    let token = Box::new(token.to_string().parse().expect("a token survives its text"));
+    world.after(delay_us, Event::Clerks(Due::Resume { call: place, token }));
+}
+
+/// Interrupts a load. It is resumed with another write; after that one, no earlier write of unknown outcome may take effect.
+fn interrupt_load(world: &mut World, number: u64) {
+    let ask = world.clerks.asks.next_write(&world.plan.workload, &mut world.clerks.rng);
+    let digest = Token::digest_of(&ask).expect("a write");
+    let Some(clerk) = world.clerks.living.get_mut(&number).filter(|clerk| clerk.is_loader) else { return };
+    let Some(token) = clerk.core.leave_session(digest) else { return };
+    let place = note_call(world, number, ask, 0);
+    let call = &mut world.clerks.calls[place];
+    call.fence = Some((token.session, token.seq));
+    world.report.fences += 1;
+    resume_later(world, place, token);
+}
+
+fn resume(world: &mut World, place: usize, token: Token) {
+    world.clerks.resumes_due -= 1;
+    if world.hosts.iter().all(|host| host.is_former || host.identity.cluster_id != token.cluster_id) {
+        return; // the cluster of the token was lost
+    }
+    world.report.resumes += 1;
+    let number = add_clerk(world, None);
+    let timeout_us = world.clerks.rng.u64(500_000..3_000_000);
+    let record = &mut world.clerks.calls[place];
+    (record.outcome, record.returned_us) = (None, None);
+    record.deadline_us = world.now_us + timeout_us;
+    let ask = record.ask.clone();
+    let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
+    clerk.is_guest = true;
+    let call = clerk.core.resume(world.now_us, ask, token, timeout_us);
+    clerk.in_flight.insert(call, place);
+    pump(world, number);
+}
+
+// Faults of clerks.
+
+pub(crate) fn handle_due(world: &mut World, due: Due) {
+    match due {
+        Due::Tick { clerk, at_us } => {
+            let Some(due) = world.clerks.living.get_mut(&clerk).filter(|due| due.tick_us == Some(at_us)) else { return };
+            due.tick_us = None;
+            tell(world, clerk, |core, now_us| core.tick(now_us));
+        }
+        Due::Cache { clerk } => pump(world, clerk),
+        Due::Call => call(world),
+        Due::Resume { call, token } => resume(world, call, *token),
+        Due::LastWrite => recovery::begin_last_write(world),
+        Due::Fault => clerk_fault(world),
+        Due::Mend { clerk } => {
+            if let Some(clerk) = world.clerks.living.get_mut(&clerk) {
+                clerk.cut_from.clear();
             }
         }
     }
+}
 
-    fn call(&mut self) {
-        if self.now_us >= self.plan.faulty_us {
-            return;
+fn call(world: &mut World) {
+    if world.now_us >= world.plan.faulty_us {
+        return;
+    }
+    let workload = world.plan.workload.clone();
+    world.clerks.asks.position = world.clerks.ledger.last_index();
+    let rng = &mut world.clerks.rng;
+    let is_burst = rng.f64() < workload.bursts / 8.0;
+    let count = if is_burst { 1 << rng.u32(1..=6) } else { 1 };
+    let number = world.clerks.hired[rng.usize(0..world.clerks.hired.len())];
+    for _ in 0..count {
+        let rng = &mut world.clerks.rng;
+        let timeout_us = if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
+        let timeout_us = timeout_us.max(workload.write_us_max.unwrap_or(0));
+        let ask = world.clerks.asks.next(&workload, rng);
+        if !caches::write_later(world, number) {
+            submit(world, number, ask, timeout_us);
         }
-        let workload = self.plan.workload.clone();
-        self.clerks.asks.position = self.clerks.ledger.last_index();
-        let rng = &mut self.clerks.rng;
-        let is_burst = rng.f64() < workload.bursts / 8.0;
-        let count = if is_burst { 1 << rng.u32(1..=6) } else { 1 };
-        let number = self.clerks.hired[rng.usize(0..self.clerks.hired.len())];
-        for _ in 0..count {
-            let rng = &mut self.clerks.rng;
-            let timeout_us = if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
-            let timeout_us = timeout_us.max(workload.write_us_max.unwrap_or(0));
-            let ask = self.clerks.asks.next(&workload, rng);
-            if !self.write_later(number) {
-                self.submit(number, ask, timeout_us);
+    }
+    let mean_us = count * 1_000_000 / workload.calls_per_s;
+    let delay_us = world.clerks.rng.u64(0..2 * mean_us);
+    world.after(delay_us, Event::Clerks(Due::Call));
+}
+
+fn next_clerk_fault(world: &mut World) {
+    if let Some(every_us) = world.plan.workload.fault_every_us {
+        let delay_us = world.clerks.rng.u64(0..2 * every_us);
+        world.after(delay_us, Event::Clerks(Due::Fault));
+    }
+}
+
+fn clerk_fault(world: &mut World) {
+    if world.calm || world.clerks.hired.is_empty() {
+        return;
+    }
+    let rng = &mut world.clerks.rng;
+    let place = rng.usize(0..world.clerks.hired.len());
+    let number = world.clerks.hired[place];
+    if let Some(cache) = world.clerks.living.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
+        && rng.u32(0..4) == 0
+    {
+        let us = rng.u64(0..4_000_000);
+        if rng.bool() {
+            cache.jump_ahead(us);
+            tell!(world, "the clock of c{number} jumps ahead by {us} us");
+            pump(world, number);
+        } else {
+            cache.paused_until_us = world.now_us + us;
+            tell!(world, "the cache of c{number} pauses for {us} us");
+            world.after(us, Event::Clerks(Due::Cache { clerk: number }));
+        }
+        return next_clerk_fault(world);
+    }
+    match rng.u32(0..7) {
+        0 | 1 => {
+            // Often the clerk reaches only the leader. If that one is deposed, its clerks are the last to learn of it, and must not get stale
+            // answers.
+            let leads = |host: &crate::machine::Host| host.process.as_ref().is_some_and(|node| node.raft().is_leader());
+            let leader = world.hosts.iter().position(leads).filter(|_| rng.u32(0..4) > 0);
+            let is_cut = |node: &usize| leader.map_or_else(|| rng.bool(), |leader| *node != leader);
+            let cut_from: BTreeSet<usize> = (0..world.hosts.len()).filter(is_cut).collect();
+            let names: Vec<String> = cut_from.iter().map(|node| format!("n{}", node + 1)).collect();
+            tell!(world, "c{number} is cut off from {}", names.join(", "));
+            let rng = &mut world.clerks.rng;
+            let delay_us = rng.u64(50_000..3_000_000);
+            if let Some(clerk) = world.clerks.living.get_mut(&number) {
+                clerk.cut_from = cut_from;
             }
+            world.report.clerk_cuts += 1;
+            world.after(delay_us, Event::Clerks(Due::Mend { clerk: number }));
         }
-        let mean_us = count * 1_000_000 / workload.calls_per_s;
-        let delay_us = self.clerks.rng.u64(0..2 * mean_us);
-        self.after(delay_us, Event::Clerks(Due::Call));
-    }
-
-    fn next_clerk_fault(&mut self) {
-        if let Some(every_us) = self.plan.workload.fault_every_us {
-            let delay_us = self.clerks.rng.u64(0..2 * every_us);
-            self.after(delay_us, Event::Clerks(Due::Fault));
-        }
-    }
-
-    fn clerk_fault(&mut self) {
-        if self.calm || self.clerks.hired.is_empty() {
-            return;
-        }
-        let rng = &mut self.clerks.rng;
-        let place = rng.usize(0..self.clerks.hired.len());
-        let number = self.clerks.hired[place];
-        if let Some(cache) = self.clerks.living.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
-            && rng.u32(0..4) == 0
-        {
-            let us = rng.u64(0..4_000_000);
-            if rng.bool() {
-                cache.jump_ahead(us);
-                tell!(self, "the clock of c{number} jumps ahead by {us} us");
-                self.pump(number);
-            } else {
-                cache.paused_until_us = self.now_us + us;
-                tell!(self, "the cache of c{number} pauses for {us} us");
-                self.after(us, Event::Clerks(Due::Cache { clerk: number }));
+        2 | 3 => connections::break_connection_of_clerk(world, number),
+        4 | 5 => {
+            // The user interrupts the calls: each ends with what is known, and a token.
+            let calls: Vec<CallNumber> = world.clerks.living[&number].in_flight.keys().copied().collect();
+            for call in calls {
+                tell(world, number, |core, now_us| core.give_up(now_us, call));
             }
-            return self.next_clerk_fault();
+            interrupt_load(world, number);
+            replace(world, place, false);
         }
-        match rng.u32(0..7) {
-            0 | 1 => {
-                // Often the clerk reaches only the leader. If that one is deposed, its clerks are the last to learn of it, and must not get stale
-                // answers.
-                let leads = |host: &crate::machine::Host| host.process.as_ref().is_some_and(|node| node.raft().is_leader());
-                let leader = self.hosts.iter().position(leads).filter(|_| rng.u32(0..4) > 0);
-                let is_cut = |node: &usize| leader.map_or_else(|| rng.bool(), |leader| *node != leader);
-                let cut_from: BTreeSet<usize> = (0..self.hosts.len()).filter(is_cut).collect();
-                let names: Vec<String> = cut_from.iter().map(|node| format!("n{}", node + 1)).collect();
-                tell!(self, "c{number} is cut off from {}", names.join(", "));
-                let rng = &mut self.clerks.rng;
-                let delay_us = rng.u64(50_000..3_000_000);
-                if let Some(clerk) = self.clerks.living.get_mut(&number) {
-                    clerk.cut_from = cut_from;
-                }
-                self.report.clerk_cuts += 1;
-                self.after(delay_us, Event::Clerks(Due::Mend { clerk: number }));
-            }
-            2 | 3 => self.break_connection_of_clerk(number),
-            4 | 5 => {
-                // The user interrupts the calls: each ends with what is known, and a token.
-                let calls: Vec<CallNumber> = self.clerks.living[&number].in_flight.keys().copied().collect();
-                for call in calls {
-                    self.tell(number, |core, now_us| core.give_up(now_us, call));
-                }
-                self.interrupt_load(number);
-                self.replace(place, false);
-            }
-            _ => {
-                let is_machine = self.clerks.rng.bool();
-                self.replace(place, is_machine);
-            }
-        }
-        self.next_clerk_fault();
-    }
-
-    /// All nodes have other addresses. The users start their programs again with these.
-    pub(crate) fn restart_clerks(&mut self) {
-        (0..self.clerks.hired.len()).for_each(|place| self.replace(place, false));
-    }
-
-    fn replace(&mut self, place: usize, is_lost: bool) {
-        self.report.clerks_lost += 1;
-        tell!(self, "c{} is killed{}", self.clerks.hired[place], if is_lost { " with its machine" } else { "" });
-        let follower = self.clerks.living.get_mut(&self.clerks.hired[place]).and_then(|clerk| clerk.follower.take());
-        self.remove_clerk(self.clerks.hired[place], is_lost);
-        self.clerks.hired[place] = self.hire(place, follower.map(Follower::continued));
-    }
-
-    /// Removes all clerks, and replaces those of the workload.
-    pub(crate) fn remove_clerks(&mut self) {
-        let living: Vec<u64> = self.clerks.living.keys().copied().collect();
-        living.into_iter().for_each(|number| self.remove_clerk(number, true));
-        for place in 0..self.clerks.hired.len() {
-            let follower = self.new_follower(place);
-            self.clerks.hired[place] = self.hire(place, follower);
+        _ => {
+            let is_machine = world.clerks.rng.bool();
+            replace(world, place, is_machine);
         }
     }
+    next_clerk_fault(world);
+}
 
-    /// Removes a clerk. The outcomes of its pending calls stay unknown.
-    fn remove_clerk(&mut self, number: u64, is_lost: bool) {
-        let Some(clerk) = self.clerks.living.remove(&number) else { return };
-        for dialled in clerk.connections.into_values() {
-            self.leave_connection(dialled, is_lost);
-        }
+/// All nodes have other addresses. The users start their programs again with these.
+pub(crate) fn restart_clerks(world: &mut World) {
+    (0..world.clerks.hired.len()).for_each(|place| replace(world, place, false));
+}
+
+fn replace(world: &mut World, place: usize, is_lost: bool) {
+    world.report.clerks_lost += 1;
+    tell!(world, "c{} is killed{}", world.clerks.hired[place], if is_lost { " with its machine" } else { "" });
+    let follower = world.clerks.living.get_mut(&world.clerks.hired[place]).and_then(|clerk| clerk.follower.take());
+    remove_clerk(world, world.clerks.hired[place], is_lost);
+    world.clerks.hired[place] = hire(world, place, follower.map(Follower::continued));
+}
+
+/// Removes all clerks, and replaces those of the workload.
+pub(crate) fn remove_clerks(world: &mut World) {
+    let living: Vec<u64> = world.clerks.living.keys().copied().collect();
+    living.into_iter().for_each(|number| remove_clerk(world, number, true));
+    for place in 0..world.clerks.hired.len() {
+        let follower = new_follower(world, place);
+        world.clerks.hired[place] = hire(world, place, follower);
+    }
+}
+
+/// Removes a clerk. The outcomes of its pending calls stay unknown.
+fn remove_clerk(world: &mut World, number: u64, is_lost: bool) {
+    let Some(clerk) = world.clerks.living.remove(&number) else { return };
+    for dialled in clerk.connections.into_values() {
+        connections::leave_connection(world, dialled, is_lost);
     }
 }

@@ -5,8 +5,11 @@ use data::{Identity, InitialMember};
 use raft::DiskId;
 use wire::{Member, MemberChange};
 
+use crate::clients::clerks;
 use crate::faults::effects::Effect;
+use crate::faults::{inject, lost_majority};
 use crate::machine::disk::WatchedDisk;
+use crate::machine::process;
 use crate::plan::stream;
 use crate::report::trace::tell;
 use crate::world::World;
@@ -27,135 +30,133 @@ pub(crate) fn is_impossible(ask: &Ask) -> bool {
     matches!(ask, Ask::ChangeMembers(MemberChange::Replace { old, .. }) if old == NOBODY)
 }
 
-impl World {
-    /// Makes a request as `kvcli` does: with a client of its own, which tries all nodes. Returns its index in `clerks.calls`.
-    pub(crate) fn ask_as_operator(&mut self, ask: Ask) -> usize {
-        let number = self.add_clerk(None);
-        self.clerks.living.get_mut(&number).expect("it was just added").is_guest = true;
-        self.submit(number, ask, TIMEOUT_US)
-    }
+/// Makes a request as `kvcli` does: with a client of its own, which tries all nodes. Returns its index in `clerks.calls`.
+pub(crate) fn ask_as_operator(world: &mut World, ask: Ask) -> usize {
+    let number = clerks::add_clerk(world, None);
+    world.clerks.living.get_mut(&number).expect("it was just added").is_guest = true;
+    clerks::submit(world, number, ask, TIMEOUT_US)
+}
 
-    /// A machine is lost with its disk. The operator replaces it after `down_us`.
-    pub(crate) fn lose_machine(&mut self, node: usize, down_us: u64) {
-        if !self.formed || !self.may_lose_disk(node) {
-            return;
+/// A machine is lost with its disk. The operator replaces it after `down_us`.
+pub(crate) fn lose_machine(world: &mut World, node: usize, down_us: u64) {
+    if !world.formed || !inject::may_lose_disk(world, node) {
+        return;
+    }
+    lose(world, node);
+    world.member_change = Some(PendingChange { node, effect: Effect::MemberReplaced, step: Step::Request(None) });
+    world.after(down_us, Event::Operator);
+}
+
+/// The operator removes a member. Its first request names a member that does not exist, and must be refused.
+pub(crate) fn remove_member(world: &mut World, node: usize, away_us: u64) {
+    if !world.formed || world.hosts[node].wiped || !inject::may_lose_disk(world, node) {
+        return;
+    }
+    let nobody = || NOBODY.to_owned();
+    let impossible = MemberChange::Replace { old: nobody(), name: nobody(), peer_addr: format!("{NOBODY}:7217"), force: false };
+    ask_as_operator(world, Ask::ChangeMembers(impossible));
+    world.member_change = Some(PendingChange { node, effect: Effect::MemberAdded, step: Step::Remove { call: None, away_us } });
+    world.after(STEP_US, Event::Operator);
+}
+
+pub(crate) fn lose(world: &mut World, node: usize) {
+    tell!(world, "the machine of n{} is lost", node + 1);
+    process::kill(world, node, Death::Power, None);
+    world.hosts[node].is_lost = true;
+}
+
+/// Takes the next step of a change, if it is time for it.
+pub(crate) fn operate(world: &mut World) {
+    let Some(PendingChange { node, effect, step }) = world.member_change else { return };
+    let is_member = !world.hosts[node].is_former && world.checker.members().contains(world.hosts[node].identity.node);
+    let name = world.hosts[node].identity.name.clone();
+    let peer_addr = world.hosts[node].address.for_peers();
+    let mut delay_us = STEP_US;
+    let step = match step {
+        Step::Recover { come_back } => return lost_majority::recover_cluster(world, come_back),
+        Step::Remove { call: None, away_us } if !is_member => {
+            world.report.effects[Effect::MemberRemoved] += 1;
+            delay_us += away_us;
+            Step::Away
         }
-        self.lose(node);
-        self.member_change = Some(PendingChange { node, effect: Effect::MemberReplaced, step: Step::Request(None) });
-        self.after(down_us, Event::Operator);
-    }
-
-    /// The operator removes a member. Its first request names a member that does not exist, and must be refused.
-    pub(crate) fn remove_member(&mut self, node: usize, away_us: u64) {
-        if !self.formed || self.hosts[node].wiped || !self.may_lose_disk(node) {
-            return;
+        Step::Remove { call: None, away_us } => {
+            let remove = MemberChange::Remove { name, force: false };
+            Step::Remove { call: Some(ask_as_operator(world, Ask::ChangeMembers(remove))), away_us }
         }
-        let nobody = || NOBODY.to_owned();
-        let impossible = MemberChange::Replace { old: nobody(), name: nobody(), peer_addr: format!("{NOBODY}:7217"), force: false };
-        self.ask_as_operator(Ask::ChangeMembers(impossible));
-        self.member_change = Some(PendingChange { node, effect: Effect::MemberAdded, step: Step::Remove { call: None, away_us } });
-        self.after(STEP_US, Event::Operator);
-    }
-
-    pub(crate) fn lose(&mut self, node: usize) {
-        tell!(self, "the machine of n{} is lost", node + 1);
-        self.kill(node, Death::Power, None);
-        self.hosts[node].is_lost = true;
-    }
-
-    /// Takes the next step of a change, if it is time for it.
-    pub(crate) fn operate(&mut self) {
-        let Some(PendingChange { node, effect, step }) = self.member_change else { return };
-        let is_member = !self.hosts[node].is_former && self.checker.members().contains(self.hosts[node].identity.node);
-        let name = self.hosts[node].identity.name.clone();
-        let peer_addr = self.hosts[node].address.for_peers();
-        let mut delay_us = STEP_US;
-        let step = match step {
-            Step::Recover { come_back } => return self.recover_cluster(come_back),
-            Step::Remove { call: None, away_us } if !is_member => {
-                self.report.effects[Effect::MemberRemoved] += 1;
-                delay_us += away_us;
-                Step::Away
+        Step::Away => {
+            lose(world, node);
+            Step::Request(None)
+        }
+        Step::Request(None) => {
+            if world.hosts[node].is_former && !world.hosts[node].is_lost {
+                lose(world, node); // its directory is deleted
             }
-            Step::Remove { call: None, away_us } => {
-                let remove = MemberChange::Remove { name, force: false };
-                Step::Remove { call: Some(self.ask_as_operator(Ask::ChangeMembers(remove))), away_us }
+            let change = match is_member {
+                true => MemberChange::Replace { old: name.clone(), name, peer_addr, force: false },
+                false => MemberChange::Add { name, peer_addr, learner: false },
+            };
+            Step::Request(Some(ask_as_operator(world, Ask::ChangeMembers(change))))
+        }
+        Step::Remove { call: Some(call), away_us } => match &world.clerks.calls[call].outcome {
+            None => step,
+            Some(outcome) => {
+                // If it is still on its way, it must not remove the next member of this name.
+                delay_us = if outcome.is_ok() { 0 } else { LATE_US };
+                Step::Remove { call: None, away_us }
             }
-            Step::Away => {
-                self.lose(node);
+        },
+        Step::Request(Some(call)) => match world.clerks.calls[call].outcome {
+            None => step,
+            // A member whose disk was wiped is refused, so the log has its old address still, which may be this machine's since.
+            Some(Err(ClerkError::Declined { ref message })) if message.contains("has the address") => {
+                world.hosts[node].address = world.addresses.add(node);
                 Step::Request(None)
             }
-            Step::Request(None) => {
-                if self.hosts[node].is_former && !self.hosts[node].is_lost {
-                    self.lose(node); // its directory is deleted
-                }
-                let change = match is_member {
-                    true => MemberChange::Replace { old: name.clone(), name, peer_addr, force: false },
-                    false => MemberChange::Add { name, peer_addr, learner: false },
-                };
-                Step::Request(Some(self.ask_as_operator(Ask::ChangeMembers(change))))
-            }
-            Step::Remove { call: Some(call), away_us } => match &self.clerks.calls[call].outcome {
-                None => step,
-                Some(outcome) => {
-                    // If it is still on its way, it must not remove the next member of this name.
-                    delay_us = if outcome.is_ok() { 0 } else { LATE_US };
-                    Step::Remove { call: None, away_us }
-                }
-            },
-            Step::Request(Some(call)) => match self.clerks.calls[call].outcome {
-                None => step,
-                // A member whose disk was wiped is refused, so the log has its old address still, which may be this machine's since.
-                Some(Err(ClerkError::Declined { ref message })) if message.contains("has the address") => {
-                    self.hosts[node].address = self.addresses.add(node);
-                    Step::Request(None)
-                }
-                // A refusal may mean that an earlier request of unknown outcome has succeeded.
-                Some(Ok(_) | Err(ClerkError::Declined { .. })) => Step::Join,
-                Some(Err(_)) => Step::Request(None),
-            },
-            Step::Join if self.join(node) => Step::CatchUp,
-            Step::Join => Step::Request(None),
-            // It has joined in a place that was given to another new machine since.
-            Step::CatchUp if self.hosts[node].refused => {
-                self.lose(node);
-                Step::Join
-            }
-            Step::CatchUp if self.checker.members().voters.contains(&self.hosts[node].identity.node) => {
-                self.report.effects[effect] += 1;
-                self.member_change = None;
-                return self.join_next(0);
-            }
-            Step::CatchUp => step,
-        };
-        self.member_change = Some(PendingChange { node, effect, step });
-        self.after(delay_us, Event::Operator);
-    }
+            // A refusal may mean that an earlier request of unknown outcome has succeeded.
+            Some(Ok(_) | Err(ClerkError::Declined { .. })) => Step::Join,
+            Some(Err(_)) => Step::Request(None),
+        },
+        Step::Join if join(world, node) => Step::CatchUp,
+        Step::Join => Step::Request(None),
+        // It has joined in a place that was given to another new machine since.
+        Step::CatchUp if world.hosts[node].refused => {
+            lose(world, node);
+            Step::Join
+        }
+        Step::CatchUp if world.checker.members().voters.contains(&world.hosts[node].identity.node) => {
+            world.report.effects[effect] += 1;
+            world.member_change = None;
+            return lost_majority::join_next(world, 0);
+        }
+        Step::CatchUp => step,
+    };
+    world.member_change = Some(PendingChange { node, effect, step });
+    world.after(delay_us, Event::Operator);
+}
 
-    /// Does on a new machine what `kvnode init --join` does, and starts its node. It has the name and the addresses of the old one. Returns false if
-    /// no node knows the new member yet.
-    fn join(&mut self, node: usize) -> bool {
-        let name = self.hosts[node].identity.name.clone();
-        let awake = (0..self.hosts.len())
-            .filter(|peer| !self.is_paused(*peer) && !self.hosts[*peer].is_former)
-            .filter_map(|peer| self.hosts[peer].process.as_ref());
-        let Some(invitation) = awake.filter_map(|peer| peer.invite(&name).ok()).next() else { return false };
-        let member = |member: Member| InitialMember { id: member.id, name: member.name, peer_addr: member.peer_addr };
-        let incarnation = self.hosts[node].incarnation;
-        let identity = Identity {
-            cluster_id: invitation.cluster_id,
-            node: invitation.node,
-            name,
-            disk_id: DiskId(u128::from(stream(self.plan.seed, &format!("join {node} {incarnation}")).u64(..))),
-            members: invitation.members.into_iter().map(member).collect(),
-        };
-        tell!(self, "a new machine joins as n{}, node {}", node + 1, identity.node.0);
-        let mut disk = WatchedDisk::new();
-        data::init_empty(&mut disk, &identity).expect("an empty disk takes a node");
-        self.hosts[node].set_disk(identity, disk);
-        self.start(node);
-        true
-    }
+/// Does on a new machine what `kvnode init --join` does, and starts its node. It has the name and the addresses of the old one. Returns false if
+/// no node knows the new member yet.
+fn join(world: &mut World, node: usize) -> bool {
+    let name = world.hosts[node].identity.name.clone();
+    let awake = (0..world.hosts.len())
+        .filter(|peer| !process::is_paused(world, *peer) && !world.hosts[*peer].is_former)
+        .filter_map(|peer| world.hosts[peer].process.as_ref());
+    let Some(invitation) = awake.filter_map(|peer| peer.invite(&name).ok()).next() else { return false };
+    let member = |member: Member| InitialMember { id: member.id, name: member.name, peer_addr: member.peer_addr };
+    let incarnation = world.hosts[node].incarnation;
+    let identity = Identity {
+        cluster_id: invitation.cluster_id,
+        node: invitation.node,
+        name,
+        disk_id: DiskId(u128::from(stream(world.plan.seed, &format!("join {node} {incarnation}")).u64(..))),
+        members: invitation.members.into_iter().map(member).collect(),
+    };
+    tell!(world, "a new machine joins as n{}, node {}", node + 1, identity.node.0);
+    let mut disk = WatchedDisk::new();
+    data::init_empty(&mut disk, &identity).expect("an empty disk takes a node");
+    world.hosts[node].set_disk(identity, disk);
+    process::start(world, node);
+    true
 }
 
 /// A change of the members that is under way.

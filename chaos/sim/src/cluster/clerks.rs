@@ -5,6 +5,7 @@ use clerk::{Answer, Ask, ClerkError};
 
 use super::{Cluster, said};
 use crate::checks::history::history;
+use crate::clients::clerks;
 use crate::report::failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -21,7 +22,7 @@ impl Cluster {
     pub fn clerk(&mut self) -> ClerkId {
         let mut order: Vec<usize> = (0..self.size()).collect();
         self.world.rng.shuffle(&mut order);
-        ClerkId(self.world.add_clerk_of(order))
+        ClerkId(clerks::add_clerk_of(&mut self.world, order))
     }
 
     /// Cuts the client off from all other nodes.
@@ -32,7 +33,7 @@ impl Cluster {
 
     /// Begins a call.
     pub fn ask(&mut self, clerk: ClerkId, ask: Ask, timeout_ms: u64) -> CallId {
-        CallId(said(failure::catch(|| self.world.submit(clerk.0, ask, 1000 * timeout_ms))))
+        CallId(said(failure::catch(|| clerks::submit(&mut self.world, clerk.0, ask, 1000 * timeout_ms))))
     }
 
     /// `None`: the call is pending.

@@ -4,6 +4,7 @@ use data::fake::Rot;
 use data::limits::BLOCK_LEN;
 
 use super::{Cluster, said};
+use crate::faults::inject;
 use crate::machine::disk::WatchedDisk;
 use crate::plan::DiskPlan;
 use crate::report::failure;
@@ -64,7 +65,7 @@ impl Cluster {
     /// Deletes the data directory of a node that is down, and initialises it again. Only a minority can be wiped.
     pub fn wipe(&mut self, node: usize) {
         assert!(!self.is_up(node), "n{} is up", node + 1);
-        said(failure::catch(|| self.world.wipe(node, None, 0)));
+        said(failure::catch(|| inject::wipe(&mut self.world, node, None, 0)));
         assert!(self.world.hosts[node].wiped, "a majority would be wiped");
     }
 }

@@ -6,6 +6,7 @@ use wire::{CallId, Op, Reply, Request, SessionId};
 use super::{Cluster, NOBODY, said};
 use crate::machine::disk::Process;
 use crate::machine::environment::Source;
+use crate::machine::process;
 use crate::report::failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -47,7 +48,7 @@ impl Cluster {
             node.request(NOBODY, id, request, now_us);
             appended = Some(node.raft().log().last()).filter(|last| before < last.index);
         };
-        said(failure::catch(|| self.world.with_node(node, Source::Client, input)));
+        said(failure::catch(|| process::with_node(&mut self.world, node, Source::Client, input)));
         (RequestId(id), appended)
     }
 }

@@ -12,8 +12,9 @@ use fastrand::Rng;
 use node::PROTECTED_LEVEL;
 
 use crate::faults::effects::Effect;
+use crate::faults::inject;
 use crate::faults::kind::FaultKind;
-use crate::machine::Host;
+use crate::machine::{Host, process};
 use crate::report::trace::tell;
 use crate::world::World;
 use crate::world::event::Death;
@@ -28,50 +29,48 @@ pub(crate) struct Damage {
     check_at_us: u64,
 }
 
-impl World {
-    pub(crate) fn damage(&mut self, node: usize, rot: Rot, pick: u64, down_us: Option<u64>) {
-        let is_whole = self.checker.members().voters.len() == self.hosts.len();
-        if !is_whole || !self.may_lose_disk(node) || !self.is_exposed(node) || self.hosts[node].is_former {
-            return;
-        }
-        if down_us.is_some() {
-            self.kill(node, Death::Process, down_us);
-        }
-        let (host, mut rng) = (&mut self.hosts[node], Rng::with_seed(pick));
-        let Some((path, offset)) = (0..8).find_map(|_| place(host, rot, &mut rng)) else { return };
-        host.disk.rot(&path, offset, rot, rng.u64(..));
-        host.damage.get_or_insert_default().has_bad_copy |= !path.contains('/');
-        self.report.effects[Effect::Damaged] += 1;
-        tell!(self, "n{}: {rot:?} at offset {offset} of {path}", node + 1);
+pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_us: Option<u64>) {
+    let is_whole = world.checker.members().voters.len() == world.hosts.len();
+    if !is_whole || !inject::may_lose_disk(world, node) || !is_exposed(world, node) || world.hosts[node].is_former {
+        return;
     }
-
-    /// Whether a power cut garbles a sector that this node is writing.
-    pub(crate) fn may_garble(&self, node: usize) -> bool {
-        let has_bad_copy = self.hosts[node].damage.as_ref().is_some_and(|damage| damage.has_bad_copy);
-        self.plan.kinds.contains(&FaultKind::Damage) && self.is_exposed(node) && !has_bad_copy
+    if down_us.is_some() {
+        process::kill(world, node, Death::Process, down_us);
     }
+    let (host, mut rng) = (&mut world.hosts[node], Rng::with_seed(pick));
+    let Some((path, offset)) = (0..8).find_map(|_| place(host, rot, &mut rng)) else { return };
+    host.disk.rot(&path, offset, rot, rng.u64(..));
+    host.damage.get_or_insert_default().has_bad_copy |= !path.contains('/');
+    world.report.effects[Effect::Damaged] += 1;
+    tell!(world, "n{}: {rot:?} at offset {offset} of {path}", node + 1);
+}
 
-    fn is_exposed(&self, node: usize) -> bool {
-        self.plan.level_max < PROTECTED_LEVEL || self.hosts[node].disk.survives("identity.copy", 0, 0)
+/// Whether a power cut garbles a sector that this node is writing.
+pub(crate) fn may_garble(world: &World, node: usize) -> bool {
+    let has_bad_copy = world.hosts[node].damage.as_ref().is_some_and(|damage| damage.has_bad_copy);
+    world.plan.kinds.contains(&FaultKind::Damage) && is_exposed(world, node) && !has_bad_copy
+}
+
+fn is_exposed(world: &World, node: usize) -> bool {
+    world.plan.level_max < PROTECTED_LEVEL || world.hosts[node].disk.survives("identity.copy", 0, 0)
+}
+
+/// Forgets the damage of a disk once the node is done, and its files have everything again.
+pub(crate) fn check_repaired(world: &mut World, node: usize) {
+    let host = &mut world.hosts[node];
+    let (Some(damage), Some(running)) = (&mut host.damage, &host.process) else { return };
+    let store = running.store();
+    // An unfinished snapshot may have the damage.
+    if world.now_us < damage.check_at_us || store.damage().is_some() || store.snapshot_in_progress() || store.incoming_len().is_some() {
+        return;
     }
-
-    /// Forgets the damage of a disk once the node is done, and its files have everything again.
-    pub(crate) fn check_repaired(&mut self, node: usize) {
-        let host = &mut self.hosts[node];
-        let (Some(damage), Some(running)) = (&mut host.damage, &host.process) else { return };
-        let store = running.store();
-        // An unfinished snapshot may have the damage.
-        if self.now_us < damage.check_at_us || store.damage().is_some() || store.snapshot_in_progress() || store.incoming_len().is_some() {
-            return;
-        }
-        damage.check_at_us = self.now_us + CHECK_EVERY_US;
-        let disk = stopped(&host.disk);
-        disk.set_space(None);
-        let opens_whole = Store::open(disk, &host.identity, Options::default()).is_ok_and(|(store, _)| store.damage().is_none());
-        if opens_whole && !running.status().setup.unwrap_or_default().refilling {
-            host.damage = None;
-            tell!(self, "the files of n{} are whole", node + 1);
-        }
+    damage.check_at_us = world.now_us + CHECK_EVERY_US;
+    let disk = stopped(&host.disk);
+    disk.set_space(None);
+    let opens_whole = Store::open(disk, &host.identity, Options::default()).is_ok_and(|(store, _)| store.damage().is_none());
+    if opens_whole && !running.status().setup.unwrap_or_default().refilling {
+        host.damage = None;
+        tell!(world, "the files of n{} are whole", node + 1);
     }
 }
 

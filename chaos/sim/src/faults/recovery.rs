@@ -2,10 +2,14 @@
 
 use clerk::Op;
 
+use crate::checks::end;
+use crate::clients::clerks;
 use crate::faults::effects::Effect;
 use crate::faults::inject::Triggers;
 use crate::faults::{Cut, Target};
 use crate::machine::disk::Process;
+use crate::machine::process;
+use crate::network::peers;
 use crate::plan::network::LinkQuality;
 use crate::plan::{DiskPlan, Rest, Ticks};
 use crate::report::failure::{FailureKind, broken};
@@ -26,179 +30,177 @@ const KILL_INTERVAL_US: u64 = 700_000;
 /// A cluster without faults is formed by then.
 const FORMED_US: u64 = 2_000_000;
 
-impl World {
-    /// For runs whose majority was always healthy: every write must have been done in time.
-    pub(crate) fn check_progress(&self) {
-        let Some(write_us_max) = self.plan.workload.write_us_max else { return };
-        for call in self.clerks.calls.iter().filter(|call| call.ask.is_write() && call.called_us >= FORMED_US) {
-            let due_us = call.called_us + write_us_max;
-            let is_done = matches!(call.outcome, Some(Ok(_))) && call.returned_us <= Some(due_us);
-            if !is_done && due_us <= self.now_us {
-                let detail = format!("{call}: {}\n{}", ended(call.outcome.as_ref()), self.describe());
-                broken(FailureKind::Liveness, "with a healthy majority every write is done in time", detail);
+/// For runs whose majority was always healthy: every write must have been done in time.
+pub(crate) fn check_progress(world: &World) {
+    let Some(write_us_max) = world.plan.workload.write_us_max else { return };
+    for call in world.clerks.calls.iter().filter(|call| call.ask.is_write() && call.called_us >= FORMED_US) {
+        let due_us = call.called_us + write_us_max;
+        let is_done = matches!(call.outcome, Some(Ok(_))) && call.returned_us <= Some(due_us);
+        if !is_done && due_us <= world.now_us {
+            let detail = format!("{call}: {}\n{}", ended(call.outcome.as_ref()), end::describe(world));
+            broken(FailureKind::Liveness, "with a healthy majority every write is done in time", detail);
+        }
+    }
+}
+
+/// Ends the faults for a majority.
+pub(crate) fn calm_core(world: &mut World) {
+    world.calm = true;
+    // A cluster cannot form without all members; and a plan without faults needs no phase with a majority only.
+    let sound = world.plan.core_order.iter().copied().filter(|node| !world.hosts[*node].wiped);
+    world.core = match world.formed && !world.plan.kinds.is_empty() {
+        // The new member may be needed for a majority.
+        true if world.member_change.is_some() => sound.collect(),
+        true => sound.filter(|node| world.hosts[*node].damage.is_none()).take(world.plan.quorum()).collect(),
+        false => (0..world.hosts.len()).collect(),
+    };
+    tell!(world, "the faults are over for {}", world.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", "));
+    world.network.heal();
+    world.triggers = Triggers::default();
+    for node in 0..world.hosts.len() {
+        if world.core.contains(&node) {
+            calm_node(world, node);
+        } else {
+            apply_rest(world, node);
+        }
+    }
+    world.after(0, Event::FindUnreached);
+    world.hasten_messages(world.now_us + LinkQuality::GOOD.jitter_us);
+    peers::cuts_healed(world);
+    call_after_faults(world);
+}
+
+/// Ends the faults for all nodes.
+pub(crate) fn calm_all(world: &mut World) {
+    world.core = (0..world.hosts.len()).collect();
+    tell!(world, "all faults are over");
+    world.network.heal();
+    for node in 0..world.hosts.len() {
+        calm_node(world, node);
+    }
+    world.hasten_messages(world.now_us + LinkQuality::GOOD.jitter_us);
+    peers::cuts_healed(world);
+    if world.report.effects[Effect::AddressChanged] > 0 {
+        clerks::restart_clerks(world); // some may know only addresses that no machine has any more
+    }
+    call_after_faults(world);
+}
+
+fn calm_node(world: &mut World, node: usize) {
+    world.network.is_calm[node] = true;
+    let host = &mut world.hosts[node];
+    // A sync in progress may already have met the fault that ends its process: the process then still ends when the sync returns.
+    host.disk.disarm();
+    (host.is_full, host.late, host.refuses_until_us, host.slow_syncs) = (false, (0, 0), 0, (0, 0));
+    host.crash_loop.0.clear();
+    host.disk_plan = DiskPlan::good(host.disk_plan.background_sync);
+    host.paused_until_us = host.paused_until_us.min(world.now_us);
+    let (incarnation, number, is_syncing) = (host.incarnation, host.sync_number, host.syncing);
+    if host.process.is_none() {
+        return process::start(world, node);
+    }
+    if is_syncing {
+        world.after(0, Event::SyncDone { node, incarnation, number, took_us: 0 });
+    }
+    world.after(0, Event::Wake { node, incarnation });
+}
+
+/// Puts a node outside the majority into the state that the plan says. Its disk faults stay.
+fn apply_rest(world: &mut World, node: usize) {
+    let node_count = world.hosts.len();
+    let rest = world.plan.rest[node];
+    if world.hosts[node].process.is_none() && rest != Rest::Down {
+        process::start(world, node);
+    }
+    match rest {
+        Rest::Down => process::kill(world, node, Death::Process, None),
+        Rest::Paused if world.hosts[node].process.is_some() => process::pause(world, node, u64::MAX / 2),
+        Rest::Paused => {} // a disk that fails lets it start later: see `rests_paused`
+        Rest::CutOff => world.network.cut(&Cut::Isolate(Target::Node(node)).links(node_count, None)),
+        Rest::InboundCut => world.network.cut(&Cut::Inbound(Target::Node(node)).links(node_count, None)),
+        Rest::OutboundCut => world.network.cut(&Cut::Outbound(Target::Node(node)).links(node_count, None)),
+        Rest::Restless => {
+            let quality = LinkQuality { loss_permille: 500, ..LinkQuality::GOOD };
+            for peer in (0..node_count).filter(|peer| *peer != node) {
+                world.network.set_temporary_quality(node, peer, Some((u64::MAX, quality)));
+                world.network.set_temporary_quality(peer, node, Some((u64::MAX, quality)));
             }
+            kill_again(world, node);
         }
     }
+}
 
-    /// Ends the faults for a majority.
-    pub(crate) fn calm_core(&mut self) {
-        self.calm = true;
-        // A cluster cannot form without all members; and a plan without faults needs no phase with a majority only.
-        let sound = self.plan.core_order.iter().copied().filter(|node| !self.hosts[*node].wiped);
-        self.core = match self.formed && !self.plan.kinds.is_empty() {
-            // The new member may be needed for a majority.
-            true if self.member_change.is_some() => sound.collect(),
-            true => sound.filter(|node| self.hosts[*node].damage.is_none()).take(self.plan.quorum()).collect(),
-            false => (0..self.hosts.len()).collect(),
-        };
-        tell!(self, "the faults are over for {}", self.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", "));
-        self.network.heal();
-        self.triggers = Triggers::default();
-        for node in 0..self.hosts.len() {
-            if self.core.contains(&node) {
-                self.calm_node(node);
-            } else {
-                self.apply_rest(node);
-            }
-        }
-        self.after(0, Event::FindUnreached);
-        self.hasten_messages(self.now_us + LinkQuality::GOOD.jitter_us);
-        self.cuts_healed();
-        self.call_after_faults();
-    }
+/// Whether a node is paused from its start on. It is outside the majority, and a fault of its disk may have delayed its start until now.
+/// Without the pause it could lead for ever, and no client would reach it.
+pub(crate) fn rests_paused(world: &World, node: usize) -> bool {
+    world.calm && !world.core.contains(&node) && world.plan.rest[node] == Rest::Paused
+}
 
-    /// Ends the faults for all nodes.
-    pub(crate) fn calm_all(&mut self) {
-        self.core = (0..self.hosts.len()).collect();
-        tell!(self, "all faults are over");
-        self.network.heal();
-        for node in 0..self.hosts.len() {
-            self.calm_node(node);
-        }
-        self.hasten_messages(self.now_us + LinkQuality::GOOD.jitter_us);
-        self.cuts_healed();
-        if self.report.effects[Effect::AddressChanged] > 0 {
-            self.restart_clerks(); // some may know only addresses that no machine has any more
-        }
-        self.call_after_faults();
-    }
+/// Whether this node may be restarted.
+pub(crate) fn may_start(world: &World, node: usize) -> bool {
+    world.core.contains(&node) || world.plan.rest[node] != Rest::Down
+}
 
-    fn calm_node(&mut self, node: usize) {
-        self.network.is_calm[node] = true;
-        let host = &mut self.hosts[node];
-        // A sync in progress may already have met the fault that ends its process: the process then still ends when the sync returns.
-        host.disk.disarm();
-        (host.is_full, host.late, host.refuses_until_us, host.slow_syncs) = (false, (0, 0), 0, (0, 0));
-        host.crash_loop.0.clear();
-        host.disk_plan = DiskPlan::good(host.disk_plan.background_sync);
-        host.paused_until_us = host.paused_until_us.min(self.now_us);
-        let (incarnation, number, is_syncing) = (host.incarnation, host.sync_number, host.syncing);
-        if host.process.is_none() {
-            return self.start(node);
-        }
-        if is_syncing {
-            self.after(0, Event::SyncDone { node, incarnation, number, took_us: 0 });
-        }
-        self.after(0, Event::Wake { node, incarnation });
+pub(crate) fn kill_again(world: &mut World, node: usize) {
+    if !world.core.contains(&node) {
+        process::kill(world, node, Death::Process, Some(KILL_INTERVAL_US / 2));
+        world.after(KILL_INTERVAL_US, Event::KillAgain { node });
     }
+}
 
-    /// Puts a node outside the majority into the state that the plan says. Its disk faults stay.
-    fn apply_rest(&mut self, node: usize) {
-        let node_count = self.hosts.len();
-        let rest = self.plan.rest[node];
-        if self.hosts[node].process.is_none() && rest != Rest::Down {
-            self.start(node);
-        }
-        match rest {
-            Rest::Down => self.kill(node, Death::Process, None),
-            Rest::Paused if self.hosts[node].process.is_some() => self.pause(node, u64::MAX / 2),
-            Rest::Paused => {} // a disk that fails lets it start later: see `rests_paused`
-            Rest::CutOff => self.network.cut(&Cut::Isolate(Target::Node(node)).links(node_count, None)),
-            Rest::InboundCut => self.network.cut(&Cut::Inbound(Target::Node(node)).links(node_count, None)),
-            Rest::OutboundCut => self.network.cut(&Cut::Outbound(Target::Node(node)).links(node_count, None)),
-            Rest::Restless => {
-                let quality = LinkQuality { loss_permille: 500, ..LinkQuality::GOOD };
-                for peer in (0..node_count).filter(|peer| *peer != node) {
-                    self.network.set_temporary_quality(node, peer, Some((u64::MAX, quality)));
-                    self.network.set_temporary_quality(peer, node, Some((u64::MAX, quality)));
-                }
-                self.kill_again(node);
-            }
-        }
+/// Starts one new clerk for each of the workload. Each writes once, with a long timeout: a write of a bulk load may wait for the load's
+/// earlier calls.
+fn call_after_faults(world: &mut World) {
+    for _ in 0..world.plan.workload.clerk_count {
+        let clerk = clerks::add_clerk(world, None);
+        write_late(world, clerk);
     }
+}
 
-    /// Whether a node is paused from its start on. It is outside the majority, and a fault of its disk may have delayed its start until now.
-    /// Without the pause it could lead for ever, and no client would reach it.
-    pub(crate) fn rests_paused(&self, node: usize) -> bool {
-        self.calm && !self.core.contains(&node) && self.plan.rest[node] == Rest::Paused
-    }
+/// A new client writes when all other calls have been answered. If that fails, another one tries: a leader may not know yet that the
+/// followers' disks have free space again.
+pub(crate) fn begin_last_write(world: &mut World) {
+    let clerk = clerks::add_clerk(world, None);
+    world.last_write = Some(write_late(world, clerk));
+}
 
-    /// Whether this node may be restarted.
-    pub(crate) fn may_start(&self, node: usize) -> bool {
-        self.core.contains(&node) || self.plan.rest[node] != Rest::Down
-    }
+fn write_late(world: &mut World, clerk: u64) -> usize {
+    let value = format!("late {};", world.clerks.calls.len()).into_bytes();
+    let may_be_full = world.plan.max_data_bytes.iter().all(Option::is_some);
+    let op = if may_be_full { Op::Delete { key: b"h0" } } else { Op::Put { key: b"h0", value: &value } };
+    clerks::submit(world, clerk, op.into(), bound_us(&world.plan.ticks))
+}
 
-    pub(crate) fn kill_again(&mut self, node: usize) {
-        if !self.core.contains(&node) {
-            self.kill(node, Death::Process, Some(KILL_INTERVAL_US / 2));
-            self.after(KILL_INTERVAL_US, Event::KillAgain { node });
-        }
-    }
+/// Whether that write has succeeded. Older clients may be told that their sessions have expired, which is allowed; a new one may not.
+pub(crate) fn last_write_is_done(world: &World) -> bool {
+    world.last_write.is_some_and(|call| matches!(world.clerks.calls[call].outcome, Some(Ok(_))))
+}
 
-    /// Starts one new clerk for each of the workload. Each writes once, with a long timeout: a write of a bulk load may wait for the load's
-    /// earlier calls.
-    fn call_after_faults(&mut self) {
-        for _ in 0..self.plan.workload.clerk_count {
-            let clerk = self.add_clerk(None);
-            self.write_late(clerk);
-        }
-    }
+/// Whether the majority agrees on a leader and a log, and all calls have been answered.
+pub(crate) fn core_agrees(world: &World) -> bool {
+    let running = || world.core.iter().filter(|node| !world.hosts[**node].refused).map(|node| world.hosts[*node].process.as_ref());
+    let leads = |node: &Process| node.raft().is_leader().then(|| node.raft().id());
+    let Some(leader) = running().flatten().find_map(leads) else { return false };
+    let applied = running().flatten().map(|node| node.raft().applied_index()).max();
+    let agrees = |node: &Process| node.leader() == Some(leader) && Some(node.raft().applied_index()) == applied;
+    world.clerks.are_idle() && running().all(|process| process.is_some_and(agrees))
+}
 
-    /// A new client writes when all other calls have been answered. If that fails, another one tries: a leader may not know yet that the
-    /// followers' disks have free space again.
-    pub(crate) fn begin_last_write(&mut self) {
-        let clerk = self.add_clerk(None);
-        self.last_write = Some(self.write_late(clerk));
-    }
-
-    fn write_late(&mut self, clerk: u64) -> usize {
-        let value = format!("late {};", self.clerks.calls.len()).into_bytes();
-        let may_be_full = self.plan.max_data_bytes.iter().all(Option::is_some);
-        let op = if may_be_full { Op::Delete { key: b"h0" } } else { Op::Put { key: b"h0", value: &value } };
-        self.submit(clerk, op.into(), bound_us(&self.plan.ticks))
-    }
-
-    /// Whether that write has succeeded. Older clients may be told that their sessions have expired, which is allowed; a new one may not.
-    pub(crate) fn last_write_is_done(&self) -> bool {
-        self.last_write.is_some_and(|call| matches!(self.clerks.calls[call].outcome, Some(Ok(_))))
-    }
-
-    /// Whether the majority agrees on a leader and a log, and all calls have been answered.
-    pub(crate) fn core_agrees(&self) -> bool {
-        let running = || self.core.iter().filter(|node| !self.hosts[**node].refused).map(|node| self.hosts[*node].process.as_ref());
-        let leads = |node: &Process| node.raft().is_leader().then(|| node.raft().id());
-        let Some(leader) = running().flatten().find_map(leads) else { return false };
-        let applied = running().flatten().map(|node| node.raft().applied_index()).max();
-        let agrees = |node: &Process| node.leader() == Some(leader) && Some(node.raft().applied_index()) == applied;
-        self.clerks.are_idle() && running().all(|process| process.is_some_and(agrees))
-    }
-
-    /// The message of a liveness failure: why the faults do not explain that the majority does not serve.
-    pub(crate) fn liveness_report(&self) -> String {
-        let name = |node: &usize| format!("n{}", node + 1);
-        let core: Vec<String> = self.core.iter().map(name).collect();
-        let rest = (0..self.hosts.len()).filter(|node| !self.core.contains(node));
-        let rest: Vec<String> = rest.map(|node| format!("{} is {}", name(&node), self.plan.rest[node])).collect();
-        let rest = if rest.is_empty() { "nobody is left out".to_owned() } else { rest.join(", ") };
-        let last_write = self.last_write.map_or("none yet".into(), |call| ended(self.clerks.calls[call].outcome.as_ref()));
-        let faults = self.report.effects[Effect::PowerLost] + self.report.effects[Effect::Killed];
-        format!(
-            "{} of {} nodes ({}) are up and connected, their disks are sound and none has been wiped, and clients reach them; {rest}; \
-             {faults} crashes before that are over, so nothing excuses this (last write: {last_write}):\n{}",
-            core.len(),
-            self.hosts.len(),
-            core.join(", "),
-            self.describe()
-        )
-    }
+/// The message of a liveness failure: why the faults do not explain that the majority does not serve.
+pub(crate) fn liveness_report(world: &World) -> String {
+    let name = |node: &usize| format!("n{}", node + 1);
+    let core: Vec<String> = world.core.iter().map(name).collect();
+    let rest = (0..world.hosts.len()).filter(|node| !world.core.contains(node));
+    let rest: Vec<String> = rest.map(|node| format!("{} is {}", name(&node), world.plan.rest[node])).collect();
+    let rest = if rest.is_empty() { "nobody is left out".to_owned() } else { rest.join(", ") };
+    let last_write = world.last_write.map_or("none yet".into(), |call| ended(world.clerks.calls[call].outcome.as_ref()));
+    let faults = world.report.effects[Effect::PowerLost] + world.report.effects[Effect::Killed];
+    format!(
+        "{} of {} nodes ({}) are up and connected, their disks are sound and none has been wiped, and clients reach them; {rest}; \
+         {faults} crashes before that are over, so nothing excuses this (last write: {last_write}):\n{}",
+        core.len(),
+        world.hosts.len(),
+        core.join(", "),
+        end::describe(world)
+    )
 }

@@ -3,175 +3,169 @@
 use raft::NodeId;
 use wire::frame::FrameBuffer;
 
+use crate::checks::promises;
+use crate::clients::{connections, hostile};
 use crate::faults::effects::Effect;
+use crate::faults::lost_majority;
 use crate::machine::environment::Source;
 use crate::machine::outgoing::Sent;
+use crate::machine::process;
 use crate::network::{Arrived, Packet, Posted};
 use crate::report::trace::tell;
 use crate::report::words::{ShowFrame, on_its_way};
 use crate::world::World;
 use crate::world::event::Event;
 
-impl World {
-    /// The machine of this member of the cluster of `node`; `None`: it was lost, and another member has its place.
-    pub(crate) fn place_of(&self, node: usize, member: NodeId) -> Option<usize> {
-        let is_former = self.hosts[node].is_former;
-        self.hosts.iter().position(|host| host.identity.node == member && host.is_former == is_former)
-    }
+/// The machine of this member of the cluster of `node`; `None`: it was lost, and another member has its place.
+pub(crate) fn place_of(world: &World, node: usize, member: NodeId) -> Option<usize> {
+    let is_former = world.hosts[node].is_former;
+    world.hosts.iter().position(|host| host.identity.node == member && host.is_former == is_former)
+}
 
-    /// Sends the messages of a turn.
-    pub(crate) fn carry(&mut self, node: usize, part: Sent) {
-        if part.is_empty() {
-            return;
-        }
-        let (id, from_incarnation) = (self.hosts[node].identity.node, self.hosts[node].incarnation);
-        for (term, commit) in part.leads {
-            self.checker_of(node).hear_leader(id, term, commit);
-        }
-        for vote in part.votes {
-            self.checker_of(node).hear(id, vote);
-        }
-        for sent in part.frames {
-            let Some(to) = self.place_of(node, sent.to) else { continue };
-            self.traffic.requests += u64::from(!sent.is_answer);
-            self.traffic.bytes += sent.frame.len() as u64;
-            let posted = self.network.post(self.now_us, node, to, sent.purpose, sent.frame.len() as u64);
-            let (delays, is_lost) = match (posted, &self.conditions) {
-                (Posted::NotConnected, _) => continue,
-                (Posted::QueueFull, _) => {
-                    self.report.effects[Effect::QueueFull] += 1;
-                    if let Some(running) = &mut self.hosts[node].process {
-                        running.messages_lost(sent.to, sent.purpose);
-                    }
-                    continue;
+/// Sends the messages of a turn.
+pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
+    if part.is_empty() {
+        return;
+    }
+    let (id, from_incarnation) = (world.hosts[node].identity.node, world.hosts[node].incarnation);
+    for (term, commit) in part.leads {
+        lost_majority::checker_of(world, node).hear_leader(id, term, commit);
+    }
+    for vote in part.votes {
+        lost_majority::checker_of(world, node).hear(id, vote);
+    }
+    for sent in part.frames {
+        let Some(to) = place_of(world, node, sent.to) else { continue };
+        world.traffic.requests += u64::from(!sent.is_answer);
+        world.traffic.bytes += sent.frame.len() as u64;
+        let posted = world.network.post(world.now_us, node, to, sent.purpose, sent.frame.len() as u64);
+        let (delays, is_lost) = match (posted, &world.conditions) {
+            (Posted::NotConnected, _) => continue,
+            (Posted::QueueFull, _) => {
+                world.report.effects[Effect::QueueFull] += 1;
+                if let Some(running) = &mut world.hosts[node].process {
+                    running.messages_lost(sent.to, sent.purpose);
                 }
-                (Posted::InTransit(..), Some(conditions)) => (conditions.delays(sent.is_answer, &mut self.rng), false),
-                (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
-            };
-            if sent.arrives_once && delays[1].is_some() {
-                self.network.connection(node, to, sent.purpose).never_arrives(sent.frame.len() as u64);
+                continue;
             }
-            let delays = if sent.arrives_once { [delays[0], None] } else { delays };
-            if is_lost {
-                self.report.effects[Effect::LostMessage] += 1;
-                tell!(self, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&sent.frame));
-            }
-            self.report.effects[Effect::DuplicatedMessage] += u64::from(delays[1].is_some());
-            let connection = self.network.connection(node, to, sent.purpose);
-            if delays == [None, None] && self.conditions.is_some() {
-                connection.never_arrives(sent.frame.len() as u64);
-            }
-            let (Some(to_incarnation), number) = (connection.up, connection.number) else { continue };
-            let packet = Packet {
-                from: node,
-                from_incarnation,
-                to,
-                to_incarnation,
-                purpose: sent.purpose,
-                number,
-                is_old: false,
-                frame: sent.frame,
-            };
-            if !sent.arrives_once {
-                self.network.keep(&packet);
-            }
-            if let [Some(delay_us), None] = delays {
-                self.tell_progress(&packet, delay_us);
-            }
-            for delay_us in delays.into_iter().flatten() {
-                self.after(delay_us, Event::Deliver { packet: packet.clone() });
-            }
-        }
-        for (client, request_id, reply) in part.replies {
-            self.check_reply(node, client, request_id, &reply);
-            self.check_hostile(client, request_id, &reply);
-            self.answer(client, request_id, &reply);
-        }
-    }
-
-    /// A frame that is long for the bandwidth of its link arrives in parts, and both sides notice the progress.
-    fn tell_progress(&mut self, packet: &Packet, delay_us: u64) {
-        let Some(bytes_per_ms) = self.network.quality(packet.from, packet.to).bytes_per_ms else { return };
-        let (carried_us, every_us) = (packet.frame.len() as u64 * 1_000 / bytes_per_ms.max(1), self.plan.ticks.heartbeat_us());
-        for part in 1..=carried_us.min(delay_us) / every_us {
-            self.after(delay_us - part * every_us, Event::Progress { packet: packet.clone() });
-        }
-    }
-
-    /// Part of a frame has arrived.
-    pub(crate) fn progress(&mut self, packet: &Packet) {
-        let Packet { from, from_incarnation, to, to_incarnation, purpose, number, .. } = *packet;
-        let is_alive =
-            |world: &World, node: usize, incarnation| world.hosts[node].incarnation == incarnation && world.hosts[node].process.is_some();
-        let is_read = self.network.connection(from, to, purpose).accepted == Some(number) && self.network.is_open_both_ways(from, to);
-        if !is_read
-            || !is_alive(self, from, from_incarnation)
-            || !is_alive(self, to, to_incarnation)
-            || self.is_paused(from)
-            || self.is_paused(to)
-        {
-            return;
-        }
-        let now = self.hosts[from].clock.instant(self.now_us);
-        self.network.peer_links(from, to).progress(now);
-        for (node, peer) in [(to, from), (from, to)] {
-            let peer = self.hosts[peer].identity.node;
-            self.pass_input(node, Source::Peer, |node| node.peer_progress(peer, purpose));
-        }
-    }
-
-    pub(crate) fn deliver(&mut self, packet: Packet) {
-        let (from, to) = (packet.from, packet.to);
-        if self.is_paused(to) {
-            return self.hosts[to].inbox.push(Event::Deliver { packet });
-        }
-        let incarnation = self.hosts[to].incarnation;
-        let arrived = match self.network.arrived(&packet, incarnation) {
-            // The sender's disk was wiped or lost since: its promises do not count any more, and its hello would be refused.
-            Arrived::Read if packet.from_incarnation < self.hosts[from].first_incarnation_on_disk => Arrived::TooLate,
-            // It was sent to the member that had the place of this one before.
-            Arrived::Read if packet.to_incarnation < self.hosts[to].first_incarnation_on_disk => Arrived::TooLate,
-            arrived => arrived,
+            (Posted::InTransit(..), Some(conditions)) => (conditions.delays(sent.is_answer, &mut world.rng), false),
+            (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
         };
-        match arrived {
-            Arrived::Cut => self.report.effects[Effect::BlockedMessage] += 1,
-            Arrived::TooLate => self.report.effects[Effect::LateMessage] += 1,
-            Arrived::Read => {
-                self.report.effects[Effect::ReplayedMessage] += u64::from(packet.is_old);
-                self.trace.bytes(&packet.frame);
-                self.read_frame(from, to, &packet.frame);
-            }
+        if sent.arrives_once && delays[1].is_some() {
+            world.network.connection(node, to, sent.purpose).never_arrives(sent.frame.len() as u64);
+        }
+        let delays = if sent.arrives_once { [delays[0], None] } else { delays };
+        if is_lost {
+            world.report.effects[Effect::LostMessage] += 1;
+            tell!(world, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&sent.frame));
+        }
+        world.report.effects[Effect::DuplicatedMessage] += u64::from(delays[1].is_some());
+        let connection = world.network.connection(node, to, sent.purpose);
+        if delays == [None, None] && world.conditions.is_some() {
+            connection.never_arrives(sent.frame.len() as u64);
+        }
+        let (Some(to_incarnation), number) = (connection.up, connection.number) else { continue };
+        let packet =
+            Packet { from: node, from_incarnation, to, to_incarnation, purpose: sent.purpose, number, is_old: false, frame: sent.frame };
+        if !sent.arrives_once {
+            world.network.keep(&packet);
+        }
+        if let [Some(delay_us), None] = delays {
+            tell_progress(world, &packet, delay_us);
+        }
+        for delay_us in delays.into_iter().flatten() {
+            world.after(delay_us, Event::Deliver { packet: packet.clone() });
         }
     }
-
-    fn read_frame(&mut self, from: usize, to: usize, frame: &[u8]) {
-        let mut received = std::mem::replace(&mut self.received, FrameBuffer::new(0));
-        received.push(frame);
-        let frame = received.next().expect("a good frame").expect("a whole frame");
-        let frame = wire::peer::decode_peer(frame).expect("what a node sent");
-        if !(self.loses)(from, to, &frame) {
-            tell!(self, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
-            let from = self.hosts[from].identity.node;
-            let now_us = self.hosts[to].clock.micros(self.now_us);
-            self.pass_input(to, Source::Peer, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));
-        }
-        self.received = received;
+    for (client, request_id, reply) in part.replies {
+        promises::check_reply(world, node, client, request_id, &reply);
+        hostile::check_hostile(world, client, request_id, &reply);
+        connections::answer(world, client, request_id, &reply);
     }
+}
 
-    /// Cuts have ended: schedules the arrival of the messages that waited.
-    pub(crate) fn cuts_healed(&mut self) {
-        let node_count = self.hosts.len();
-        for (from, to) in (0..node_count).flat_map(|from| (0..node_count).map(move |to| (from, to))) {
-            if let Some(delay_us) = self.network.resumes_in_us(from, to) {
-                self.after(delay_us, Event::Resume { from, to });
-            }
+/// A frame that is long for the bandwidth of its link arrives in parts, and both sides notice the progress.
+fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
+    let Some(bytes_per_ms) = world.network.quality(packet.from, packet.to).bytes_per_ms else { return };
+    let (carried_us, every_us) = (packet.frame.len() as u64 * 1_000 / bytes_per_ms.max(1), world.plan.ticks.heartbeat_us());
+    for part in 1..=carried_us.min(delay_us) / every_us {
+        world.after(delay_us - part * every_us, Event::Progress { packet: packet.clone() });
+    }
+}
+
+/// Part of a frame has arrived.
+pub(crate) fn progress(world: &mut World, packet: &Packet) {
+    let Packet { from, from_incarnation, to, to_incarnation, purpose, number, .. } = *packet;
+    let is_alive =
+        |world: &World, node: usize, incarnation| world.hosts[node].incarnation == incarnation && world.hosts[node].process.is_some();
+    let is_read = world.network.connection(from, to, purpose).accepted == Some(number) && world.network.is_open_both_ways(from, to);
+    if !is_read
+        || !is_alive(world, from, from_incarnation)
+        || !is_alive(world, to, to_incarnation)
+        || process::is_paused(world, from)
+        || process::is_paused(world, to)
+    {
+        return;
+    }
+    let now = world.hosts[from].clock.instant(world.now_us);
+    world.network.peer_links(from, to).progress(now);
+    for (node, peer) in [(to, from), (from, to)] {
+        let peer = world.hosts[peer].identity.node;
+        process::pass_input(world, node, Source::Peer, |node| node.peer_progress(peer, purpose));
+    }
+}
+
+pub(crate) fn deliver(world: &mut World, packet: Packet) {
+    let (from, to) = (packet.from, packet.to);
+    if process::is_paused(world, to) {
+        return world.hosts[to].inbox.push(Event::Deliver { packet });
+    }
+    let incarnation = world.hosts[to].incarnation;
+    let arrived = match world.network.arrived(&packet, incarnation) {
+        // The sender's disk was wiped or lost since: its promises do not count any more, and its hello would be refused.
+        Arrived::Read if packet.from_incarnation < world.hosts[from].first_incarnation_on_disk => Arrived::TooLate,
+        // It was sent to the member that had the place of this one before.
+        Arrived::Read if packet.to_incarnation < world.hosts[to].first_incarnation_on_disk => Arrived::TooLate,
+        arrived => arrived,
+    };
+    match arrived {
+        Arrived::Cut => world.report.effects[Effect::BlockedMessage] += 1,
+        Arrived::TooLate => world.report.effects[Effect::LateMessage] += 1,
+        Arrived::Read => {
+            world.report.effects[Effect::ReplayedMessage] += u64::from(packet.is_old);
+            world.trace.bytes(&packet.frame);
+            read_frame(world, from, to, &packet.frame);
         }
     }
+}
 
-    /// The messages that waited for the end of a cut arrive, in order.
-    pub(crate) fn resume_link(&mut self, from: usize, to: usize) {
-        for packet in self.network.take_stalled(from, to) {
-            self.deliver(packet);
+fn read_frame(world: &mut World, from: usize, to: usize, frame: &[u8]) {
+    let mut received = std::mem::replace(&mut world.received, FrameBuffer::new(0));
+    received.push(frame);
+    let frame = received.next().expect("a good frame").expect("a whole frame");
+    let frame = wire::peer::decode_peer(frame).expect("what a node sent");
+    if !(world.loses)(from, to, &frame) {
+        tell!(world, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
+        let from = world.hosts[from].identity.node;
+        let now_us = world.hosts[to].clock.micros(world.now_us);
+        process::pass_input(world, to, Source::Peer, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));
+    }
+    world.received = received;
+}
+
+/// Cuts have ended: schedules the arrival of the messages that waited.
+pub(crate) fn cuts_healed(world: &mut World) {
+    let node_count = world.hosts.len();
+    for (from, to) in (0..node_count).flat_map(|from| (0..node_count).map(move |to| (from, to))) {
+        if let Some(delay_us) = world.network.resumes_in_us(from, to) {
+            world.after(delay_us, Event::Resume { from, to });
         }
+    }
+}
+
+/// The messages that waited for the end of a cut arrive, in order.
+pub(crate) fn resume_link(world: &mut World, from: usize, to: usize) {
+    for packet in world.network.take_stalled(from, to) {
+        deliver(world, packet);
     }
 }
