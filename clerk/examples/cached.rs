@@ -1,4 +1,4 @@
-//! Measures the cost and the gain of a cache: `cargo run --release -p clerk --example cached -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
+//! Measures the cost and the gain of a cache: `cargo run --release -p kvraft-clerk --example cached -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
 
 use std::collections::HashMap;
 use std::hint::black_box;

@@ -1,6 +1,6 @@
 //! Measures the puts of one async handle, to compare with `kvcli bench --clients 256`. It writes keys that begin with `example/`.
 //!
-//! `cargo run --release -p clerk --features async --example throughput -- ENDPOINTS [CALLS_IN_FLIGHT [SECONDS]]`
+//! `cargo run --release -p kvraft-clerk --features async --example throughput -- ENDPOINTS [CALLS_IN_FLIGHT [SECONDS]]`
 
 use std::error::Error;
 use std::ops::Range;

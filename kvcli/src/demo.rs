@@ -58,7 +58,7 @@ pub(crate) fn run(args: &DemoArgs, shell: impl FnOnce(&mut Controls<'_>) -> anyh
 
 fn start_and_run(args: &DemoArgs, shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let interrupts = Interrupts::catch().context("cannot catch signals")?;
-    let kvnode = nodes::find_program("kvnode")?;
+    let kvnode = launcher::find_program("kvnode")?;
     let kvcli = std::env::current_exe().context("cannot find our own program")?;
     let dir = match &args.keep {
         Some(dir) => DemoDir::kept(dir).with_context(|| format!("cannot use {}", dir.display()))?,

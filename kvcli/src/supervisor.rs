@@ -100,7 +100,7 @@ impl Supervised {
         let Some(status) = self.supervisor.try_wait().context("cannot wait for the command").map_err(Failure::Local)? else {
             return Ok(None);
         };
-        let lost = || format!("the supervisor has ended with {}: processes of the command may still run", nodes::describe_exit(status));
+        let lost = || format!("the supervisor has ended with {}: processes of the command may still run", launcher::describe_exit(status));
         serde_json::from_reader(&self.report).ok().map(Some).with_context(lost).map_err(Failure::Local)
     }
 }

@@ -16,12 +16,12 @@ const KVNODE: &str = env!("CARGO_BIN_EXE_kvnode");
 
 /// A node of its own cluster, and the address for clients that it has chosen.
 struct Node {
-    process: nodes::Node,
+    process: launcher::Node,
     address: String,
 }
 
-fn n1(dir: &tempfile::TempDir) -> nodes::Node {
-    nodes::Node::new(KVNODE.as_ref(), dir.path(), "n1", "127.0.0.1:0".to_owned(), String::new())
+fn n1(dir: &tempfile::TempDir) -> launcher::Node {
+    launcher::Node::new(KVNODE.as_ref(), dir.path(), "n1", "127.0.0.1:0".to_owned(), String::new())
 }
 
 impl Node {
@@ -44,9 +44,9 @@ impl Node {
         Node::run(process, command)
     }
 
-    fn run(mut process: nodes::Node, command: Command) -> Node {
+    fn run(mut process: launcher::Node, command: Command) -> Node {
         std::fs::write(&process.log_file, "").unwrap(); // an earlier process had other addresses
-        process.start(command, nodes::spawn).unwrap();
+        process.start(command, launcher::spawn).unwrap();
         let mut node = Node { process, address: String::new() };
         node.address = node.said_address("clients at ");
         node
@@ -399,7 +399,7 @@ fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
     let (stdout, stdout_writer) = std::io::pipe().unwrap();
     let spawn = |mut command: Command| {
         command.stdout(stdout_writer).stderr(writer);
-        nodes::spawn(command)
+        launcher::spawn(command)
     };
     process.start(command, spawn).unwrap();
     let address = address_after(&BufReader::new(stdout).lines().next().unwrap().unwrap(), "one node at ").unwrap();

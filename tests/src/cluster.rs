@@ -7,8 +7,8 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use clerk::{Clerk, Options};
+use launcher::{Node, ProcessState, free_addresses, spawn};
 use nix::sys::signal::Signal;
-use nodes::{Node, ProcessState, free_addresses, spawn};
 use tempfile::TempDir;
 
 use crate::cli::{Ran, kvcli_command};

@@ -37,8 +37,8 @@ pub mod wait; // conditions
 pub use cli::Ran;
 pub use cluster::Cluster;
 pub use host;
+pub use launcher::{Node, ProcessState};
 pub use max_log::MaxLog;
-pub use nodes::{Node, ProcessState};
 pub use sizes::{Sampler, Sizes};
 pub use status::Status;
 pub use wait::{wait_for, wait_until};

@@ -2,12 +2,12 @@
 
 use std::process::Child;
 
+pub use launcher::spawn;
 use nix::sys::signal::Signal;
-pub use nodes::spawn;
 
 /// Sends a signal to a child that has not been waited for yet.
 pub fn signal(child: &Child, signal: Signal) {
-    nodes::signal(child, signal).unwrap_or_else(|error| panic!("cannot send {signal} to {}: {error}", child.id()));
+    launcher::signal(child, signal).unwrap_or_else(|error| panic!("cannot send {signal} to {}: {error}", child.id()));
 }
 
 /// A line of `/proc/PID/status` in KiB: `VmRSS:`, `VmHWM:`.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-pub use nodes::command;
+pub use launcher::command;
 
 static NODE_AND_CLIENT: LazyLock<PathBuf> = LazyLock::new(|| build(&["--bin=kvnode", "--bin=kvcli"]));
 
@@ -31,7 +31,8 @@ pub fn example(name: &str) -> PathBuf {
 /// A `kvnode` that supports one more level, as the next version will. It runs for seconds, so it is not optimised.
 pub fn kvnode_next() -> PathBuf {
     static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
-        let [kvnode, node, wire] = ["kvnode", "node", "wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
+        let [kvnode, node, wire] =
+            ["kvnode", "kvraft-node", "kvraft-wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
         build(&["--bin=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
     });
     DIRECTORY.join("kvnode-next")

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use data::Identity;
-use nodes::Node;
+use launcher::Node;
 use raft::{EntryId, Incarnation, Index, NodeId, Start, Term};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{FRAME_HEADER_LEN, Frame, FrameBuffer, Hello, Kind, PeerHello, Purpose, Reply, Request, Welcome};

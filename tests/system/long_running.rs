@@ -5,8 +5,8 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use clerk::{CacheOptions, Clerk, ClerkError, Options, Tls, Update, WatchOptions};
+use launcher::Node;
 use nix::sys::signal::Signal;
-use nodes::Node;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, Ran, place, process, programs, wait_until};
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use nodes::{Node, spawn};
+use launcher::{Node, spawn};
 use serde_json::Value;
 use tests::load::Load;
 use tests::wait::{WAIT_MAX, wait_until};

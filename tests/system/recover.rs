@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use launcher::{Node, spawn};
 use nix::sys::signal::Signal;
-use nodes::{Node, spawn};
 use raft::Index;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};

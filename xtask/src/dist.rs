@@ -46,7 +46,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
 fn build() -> Result<PathBuf> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cargo();
-    build.args(["build", "--profile", "dist", "--target", &target, "--package", "pages"]);
+    build.args(["build", "--profile", "dist", "--target", &target, "--package", "kvraft-pages"]);
     build.args(PROGRAMS.iter().flat_map(|program| ["--package", program]));
     shell::run(build.env("RUSTFLAGS", "-C target-feature=+crt-static"))?;
     Ok(target_dir().join(target).join("dist"))

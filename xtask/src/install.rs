@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::shell;
 
-pub(crate) const PACKAGES: &[&str] = &["-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "pages"];
+pub(crate) const PACKAGES: &[&str] = &["-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "kvraft-pages"];
 
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let prefix = match args {

@@ -5,7 +5,7 @@
 //! ```text
 //! # rule: what it breaks, in one sentence; more such lines may follow
 //! # tier: script | unit | property | exhaustive | simulation | real
-//! # test: cargo test -p raft --test suite NAME_PREFIX
+//! # test: cargo test -p kvraft-raft --test suite NAME_PREFIX
 //! ```
 //! Tier and test may occur more than once: each of these tests must detect the mutant.
 //!
@@ -474,7 +474,7 @@ mod tests {
     const PATCH: &str = "\
 # rule: an entry of an older term is never committed by counting
 # tier: script
-# test: cargo test -p raft --test suite every_story
+# test: cargo test -p kvraft-raft --test suite every_story
 --- a/raft/src/replication.rs
 +++ b/raft/src/replication.rs
 @@ -1,3 +1,3 @@
@@ -484,7 +484,7 @@ mod tests {
 ";
 
     fn ran(code: Option<i32>, stdout: &str) -> Ran {
-        Ran { code, stdout: stdout.to_owned(), stderr: "\nerror: test failed, to rerun pass `-p raft`\n\n".to_owned() }
+        Ran { code, stdout: stdout.to_owned(), stderr: "\nerror: test failed, to rerun pass `-p kvraft-raft`\n\n".to_owned() }
     }
 
     fn wrong(verdict: Verdict) -> String {
@@ -499,8 +499,11 @@ mod tests {
         let mutant = parse("001-counts-older-terms", PATCH).expect("well-formed");
         assert_eq!(mutant.files, ["raft/src/replication.rs"]);
         let [Catcher { tier, program, filter }] = mutant.catchers.as_slice() else { panic!("{:?}", mutant.catchers) };
-        assert_eq!((tier.as_str(), program.join(" ").as_str(), filter.as_str()), ("script", "test -p raft --test suite", "every_story"));
-        let two = PATCH.replace("--- a/", "# tier: exhaustive\n# test: cargo test -p raft --test explore figure_8\n--- a/");
+        assert_eq!(
+            (tier.as_str(), program.join(" ").as_str(), filter.as_str()),
+            ("script", "test -p kvraft-raft --test suite", "every_story")
+        );
+        let two = PATCH.replace("--- a/", "# tier: exhaustive\n# test: cargo test -p kvraft-raft --test explore figure_8\n--- a/");
         let tiers: Vec<String> = parse("001-a", &two).expect("well-formed").catchers.into_iter().map(|catcher| catcher.tier).collect();
         assert_eq!(tiers, ["script", "exhaustive"]);
     }

@@ -50,7 +50,7 @@ fn run_part(part: &str, seed: &str) -> Result<()> {
         "guard" => shell::run(&mut bench::build(&["--guard"])?),
         "mutants" => mutants::run(&["--seed", seed]),
         load => {
-            shell::run(cargo().args(["build", "--release", "-p", "kvnode", "-p", "kvcli", "-p", "tests", "--bins"]))?;
+            shell::run(cargo().args(["build", "--release", "-p", "kvnode", "-p", "kvcli", "-p", "kvraft-tests", "--bins"]))?;
             let programs = target_dir().join("release");
             let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
             std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;

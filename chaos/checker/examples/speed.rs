@@ -1,4 +1,4 @@
-//! Measures the speed of the checker: `cargo run --release -p checker --example speed`. Prints times, and asserts nothing about them.
+//! Measures the speed of the checker: `cargo run --release -p kvraft-checker --example speed`. Prints times, and asserts nothing about them.
 
 use std::collections::BTreeMap;
 use std::io::BufReader;

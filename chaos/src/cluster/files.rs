@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clerk::{ClerkError, MemberChange};
+use launcher::ProcessState;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nodes::ProcessState;
 
 use super::damage::{Damage, How};
 use super::{Cluster, LOOK};

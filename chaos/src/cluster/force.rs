@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use nodes::ProcessState;
+use launcher::ProcessState;
 use serde::Serialize;
 
 use super::damage::Damage;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use launcher::{ProcessState, describe_exit};
 use nix::sys::signal::Signal;
-use nodes::{ProcessState, describe_exit};
 
 use crate::cluster::Options;
 use crate::ending::{Ending, Failure};
@@ -29,10 +29,10 @@ const RUN_ARGS: [&str; 2] = ["--max-log-bytes", "16MiB"];
 /// Filled by some seconds of calls.
 const SHORT_LOG: [&str; 2] = ["--max-log-bytes", "256KiB"];
 
-/// A member of the cluster: a [`nodes::Node`] with a pid file, which is kept up to date by all that starts or ends the process.
+/// A member of the cluster: a [`launcher::Node`] with a pid file, which is kept up to date by all that starts or ends the process.
 #[derive(Debug)]
 pub(crate) struct Node {
-    node: nodes::Node,
+    node: launcher::Node,
     /// The program for its next start, if there are two versions.
     other_kvnode: Option<PathBuf>,
     /// The file for its trace of applied entries, if wanted. It is outside the data directory, where no fault changes it.
@@ -48,9 +48,9 @@ pub(crate) struct Node {
 }
 
 impl Deref for Node {
-    type Target = nodes::Node;
+    type Target = launcher::Node;
 
-    fn deref(&self) -> &nodes::Node {
+    fn deref(&self) -> &launcher::Node {
         &self.node
     }
 }
@@ -59,7 +59,7 @@ impl Node {
     pub(super) fn new(host: &Host, options: &Options, mark: &str) -> Node {
         let kvnode = options.kvnode.as_deref().expect("found when the cluster started");
         let address = |port| format!("{}:{port}", host.address);
-        let mut node = nodes::Node::new(kvnode, &options.dir, &host.name, address(CLIENT_PORT), address(PEER_PORT));
+        let mut node = launcher::Node::new(kvnode, &options.dir, &host.name, address(CLIENT_PORT), address(PEER_PORT));
         let has_short_log = options.short_logs && host.name.ends_with(['1', '3', '5', '7', '9']);
         node.run_args = match options.run_args.as_slice() {
             [] if has_short_log => SHORT_LOG.map(String::from).into(),

@@ -16,7 +16,7 @@ use crate::ending::{Ending, Failure};
 
 /// A program in the directory of this one, otherwise in `PATH`.
 pub(crate) fn ours(name: &str) -> Result<PathBuf, Failure> {
-    nodes::find_program(name).map_err(|error| Ending::Usage.says(error))
+    launcher::find_program(name).map_err(|error| Ending::Usage.says(error))
 }
 
 /// A program that the user names, by its absolute path.

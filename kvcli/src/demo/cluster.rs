@@ -8,7 +8,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use nodes::{Node, describe_exit, free_addresses, spawn};
+use launcher::{Node, describe_exit, free_addresses, spawn};
 
 /// After this time a stopping node is killed.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -138,9 +138,9 @@ fn run_failed(node: &Node, status: ExitStatus) -> NodeFailed {
 
 #[cfg(test)]
 mod tests {
+    use launcher::ProcessState;
     use nix::sys::signal::kill;
     use nix::unistd::Pid;
-    use nodes::ProcessState;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use clerk::{Driver, Options};
-use nodes::ProcessState;
+use launcher::ProcessState;
 use text::words;
 use wire::{NodeStatus, RoleName};
 
@@ -168,7 +168,7 @@ impl DemoContext {
 
     /// Runs `kvcli` on this cluster.
     pub(super) fn kvcli_command(&self) -> Command {
-        let mut command = nodes::command(&self.kvcli);
+        let mut command = launcher::command(&self.kvcli);
         command.env("KVCLI_ENDPOINTS", self.cluster.endpoints());
         command
     }
@@ -198,7 +198,7 @@ impl DemoContext {
 
     /// How the user can call this program: `kvcli` if that is this very program in `PATH`, otherwise its path.
     pub(super) fn kvcli_as_typed(&self) -> String {
-        let found = nodes::find_in_path("kvcli").and_then(|path| path.canonicalize().ok());
+        let found = launcher::find_in_path("kvcli").and_then(|path| path.canonicalize().ok());
         match found {
             Some(path) if path == self.kvcli => "kvcli".to_owned(),
             _ => words::quote(self.kvcli.as_os_str().as_encoded_bytes()),

@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::time::Instant;
 
-use nodes::{ProcessState, spawn};
+use launcher::{ProcessState, spawn};
 
 use super::context::{DemoContext, StdoutFailed, say, show};
 use super::interrupts::Interrupted;

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::process::Stdio;
 
-use nodes::spawn;
+use launcher::spawn;
 use text::words;
 
 use super::context::{CheckFailed, DemoContext, say};

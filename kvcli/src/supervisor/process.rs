@@ -48,7 +48,7 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
         command.process_group(0);
     }
     let (job, parent) = (getpgrp(), Pid::parent());
-    let report = match nodes::spawn(command) {
+    let report = match launcher::spawn(command) {
         Ok(child) => {
             let _ = setsid(); // signals for the job must neither stop nor kill the supervisor
             let (main, grace) = (Pid::from_raw(child.id().cast_signed()), Duration::ZERO);

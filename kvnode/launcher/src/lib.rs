@@ -3,7 +3,7 @@
 //! It never connects to a node and never reads its data. Use a client to get the status of a node.
 //!
 //! ```no_run
-//! use nodes::{Node, find_program, free_addresses, spawn};
+//! use launcher::{Node, find_program, free_addresses, spawn};
 //!
 //! let kvnode = find_program("kvnode")?;
 //! let [client, peer] = free_addresses([127, 0, 0, 1].into(), 2)?[..] else { unreachable!("two were asked for") };

@@ -1,5 +1,5 @@
 //! Runs the protocol scripts in `tests/scripts/*`: commands, and then the events and messages of every node.
-//! `UPDATE_GOLDENFILES=1 cargo test -p raft` writes the expected output; read the difference before you commit it.
+//! `UPDATE_GOLDENFILES=1 cargo test -p kvraft-raft` writes the expected output; read the difference before you commit it.
 
 use std::error::Error;
 use std::str::FromStr;

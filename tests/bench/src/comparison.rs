@@ -40,11 +40,11 @@ fn start(options: &Options, report: &mut Report) -> Result<Vec<(String, Cluster)
     for store in &options.stores {
         match store {
             Store::Kvraft => columns.push((format!("kvraft {}", version(&options.programs.join("kvnode"))?), kvraft(&options.programs)?)),
-            Store::Etcd => match nodes::find_in_path("etcd") {
+            Store::Etcd => match launcher::find_in_path("etcd") {
                 Some(program) => columns.push((format!("etcd {}", version(&program)?), Cluster::Etcd(Etcd::start()?))),
                 None => report.line("etcd not run: install package etcd-server\n"),
             },
-            Store::Redis => match nodes::find_in_path("redis-server") {
+            Store::Redis => match launcher::find_in_path("redis-server") {
                 Some(program) => columns.push((format!("Redis {}", version(&program)?), Cluster::Redis(Redis::start()?))),
                 None => report.line("Redis not run: install package redis-server\n"),
             },

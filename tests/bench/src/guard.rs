@@ -22,7 +22,7 @@ const CALLS: u32 = 64_000;
 const CHANGE_PERCENT_MAX: f64 = 5.0;
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
-    nodes::find_in_path("valgrind").context("not run: install package valgrind")?;
+    launcher::find_in_path("valgrind").context("not run: install package valgrind")?;
     let platform = format!("rustc {} {}", version("rustc".as_ref())?, std::env::consts::ARCH);
     let baseline = instructions(&options.programs, Operation::Get, 0).await?;
     let mut counted = format!("{platform}\n");

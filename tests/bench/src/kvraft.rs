@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use nodes::Node;
+use launcher::Node;
 use tempfile::TempDir;
 use wire::{CallId, Condition, FrameBuffer, Hello, KeyWrite, NodeStatus, Op, OwnedTransaction, Reply, Request};
 use wire::{RoleName, SessionId, WriteOutcome, Written};
@@ -39,7 +39,7 @@ impl Kvraft {
             ensure!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
             configure(node);
             node.run_args.extend(["--listen-http".to_owned(), http_addr.clone()]);
-            node.start(node.run_command(), nodes::spawn)?;
+            node.start(node.run_command(), launcher::spawn)?;
         }
         Ok(Kvraft { nodes, http_addrs, session_ids: RefCell::new(fastrand::Rng::with_seed(1)), _dir: dir })
     }
@@ -90,7 +90,7 @@ impl Kvraft {
         let node = self.nodes.iter_mut().find(|node| node.client_addr != leader.client_addr).context("no follower")?;
         node.kill()?;
         let started = Instant::now();
-        node.start(node.run_command(), nodes::spawn)?;
+        node.start(node.run_command(), launcher::spawn)?;
         let get = async || match call(&node.client_addr, &Request::Get { key: b"key" })? {
             Reply::Value { .. } => Ok(started.elapsed()),
             other => bail!("{other:?}"),

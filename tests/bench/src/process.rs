@@ -21,7 +21,7 @@ impl Process {
         let log = File::create(dir.join("log"))?;
         let mut command = Command::new(program);
         command.args(args.split_whitespace()).current_dir(dir).stdout(log.try_clone()?).stderr(log);
-        Ok(Process(nodes::spawn(command)?))
+        Ok(Process(launcher::spawn(command)?))
     }
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn version(program: &Path) -> Result<String> {
 }
 
 pub(crate) fn free_addresses(count: usize) -> Result<Vec<String>> {
-    Ok(nodes::free_addresses([127, 0, 0, 1].into(), count)?.iter().map(ToString::to_string).collect())
+    Ok(launcher::free_addresses([127, 0, 0, 1].into(), count)?.iter().map(ToString::to_string).collect())
 }
 
 /// Repeats `attempt` until it succeeds.
