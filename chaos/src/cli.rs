@@ -55,7 +55,7 @@ pub(crate) enum Command {
                             chaos sim --seeds 1..1000 --profile storm --shrink")]
     Sim(SimArgs),
     #[command(flatten)]
-    ByHand(crate::byhand::Command),
+    ByHand(crate::manual::Command),
 }
 
 #[derive(Args)]

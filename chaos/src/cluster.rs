@@ -25,14 +25,14 @@ use std::time::{Duration, Instant};
 
 use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
 use fastrand::Rng;
-use force::InForce;
+use force::ActiveFault;
 use text::words::quote;
 
 use self::lock::Lock;
 use self::node::Node;
 use self::record::Record;
-use crate::ending::{Ending, Failure};
-use crate::fault::target::Scene;
+use crate::exit::{Exit, Failure};
+use crate::fault::target::Topology;
 use crate::host::network::{Backend, Network};
 use crate::host::processes::Processes;
 use crate::host::{programs, tun, world};
@@ -54,7 +54,7 @@ pub(crate) struct Cluster {
     network: Network,
     processes: Processes,
     nodes: Vec<Node>,
-    in_force: Vec<InForce>,
+    in_force: Vec<ActiveFault>,
     last_id: u64,
     journal: Journal,
     record: Record,
@@ -93,12 +93,12 @@ impl Cluster {
         options.dir = programs::absolute(&options.dir)?;
         programs::text(&options.dir)?;
         options.kvnode = Some(kvnode);
-        let io = |doing: &'static str| move |error: std::io::Error| Ending::Io.says(format!("cannot {doing}: {error}"));
+        let io = |doing: &'static str| move |error: std::io::Error| Exit::Io.with_message(format!("cannot {doing}: {error}"));
         let shown = quote(options.dir.as_os_str().as_encoded_bytes());
-        let in_use = || Ending::Usage.says(format!("{shown} is in use: `chaos down --dir {shown}` stops the cluster there"));
+        let in_use = || Exit::Usage.with_message(format!("{shown} is in use: `chaos down --dir {shown}` stops the cluster there"));
         let lock = lock::take(&options.dir, LOCK_WAIT).map_err(io("take the lock"))?.ok_or_else(in_use)?;
         if !open_ends(&options.dir).map_err(io("read the undo journal"))?.is_empty() {
-            return Err(Ending::Usage.says(format!("a cluster in {shown} was killed: first `chaos clean --dir {shown}`")));
+            return Err(Exit::Usage.with_message(format!("a cluster in {shown} was killed: first `chaos clean --dir {shown}`")));
         }
         // First of all: `chaos clean` removes a cluster's files only from a directory whose journal mentions a cluster.
         let mut journal = Journal::open(&options.dir).map_err(io("write the undo journal"))?;
@@ -201,7 +201,7 @@ impl Cluster {
             if overview.verdict == Verdict::Healthy {
                 return Ok(Ok(overview));
             }
-            Ok(Err(Ending::Late.says(format!("not healthy after {limit:?}: {}", overview.headline()))))
+            Ok(Err(Exit::Late.with_message(format!("not healthy after {limit:?}: {}", overview.headline()))))
         })
     }
 
@@ -218,7 +218,7 @@ impl Cluster {
                     (states.len() > 1).then(|| format!("nodes that have applied the same writes hold different data: digests {digests}"));
                 return Ok(Ok(Converged { differ, overview }));
             }
-            Ok(Err(Ending::Late.says(format!("the nodes have not converged within {limit:?}: {}", overview.headline()))))
+            Ok(Err(Exit::Late.with_message(format!("the nodes have not converged within {limit:?}: {}", overview.headline()))))
         })
     }
 
@@ -243,7 +243,7 @@ impl Cluster {
     /// An error that quotes the log of a node that ended without being asked to.
     pub(crate) fn check_running(&self) -> Result<(), Failure> {
         match self.nodes.iter().find(|node| node.failed().is_some()) {
-            Some(node) => Err(Ending::Late.says(node.last_words())),
+            Some(node) => Err(Exit::Late.with_message(node.last_words())),
             None => Ok(()),
         }
     }
@@ -294,7 +294,7 @@ impl Cluster {
             let overview = cluster.overview()?;
             let name = overview.leader.map(|id| overview.name_of(id));
             let at = name.and_then(|name| cluster.nodes.iter().position(|node| node.name == name));
-            Ok(at.ok_or_else(|| Ending::Inconclusive.says(format!("there is no leader: {}", overview.headline()))))
+            Ok(at.ok_or_else(|| Exit::Inconclusive.with_message(format!("there is no leader: {}", overview.headline()))))
         })
     }
 
@@ -303,14 +303,14 @@ impl Cluster {
         let leader = if target.needs_leader() { Some(self.leader()?) } else { None };
         let names: Vec<String> = self.network.hosts().iter().map(|host| host.name.clone()).collect();
         let (nodes, rest) = names.split_at(self.options.nodes);
-        let scene = Scene { nodes, clients: &rest[..self.options.clients], leader };
-        let found = target.resolve(&scene, &mut self.random).map_err(|why| Ending::Usage.says(why))?;
+        let scene = Topology { nodes, clients: &rest[..self.options.clients], leader };
+        let found = target.resolve(&scene, &mut self.random).map_err(|why| Exit::Usage.with_message(why))?;
         Ok(found.iter().filter_map(|name| self.network.find(name)).collect())
     }
 }
 
 fn cannot_ask(error: clerk::ClerkError) -> Failure {
-    Ending::Io.says(format!("cannot read the status of the nodes: {error}"))
+    Exit::Io.with_message(format!("cannot read the status of the nodes: {error}"))
 }
 
 /// TUN devices where we may have them.

@@ -12,7 +12,7 @@ use bytesize::ByteSize;
 use fastrand::Rng;
 
 use self::shape::Shape;
-use self::target::{Scene, Target};
+use self::target::{Target, Topology};
 
 /// A fault. Its text form is parsed and printed here.
 #[derive(Clone, PartialEq, Debug)]
@@ -204,7 +204,7 @@ impl Fault {
         let mut why = String::new();
         // The leader, and a random node.
         for (leader, seed) in (0..nodes.len()).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed))) {
-            let scene = Scene { nodes: &nodes, clients: &clients, leader: Some(leader) };
+            let scene = Topology { nodes: &nodes, clients: &clients, leader: Some(leader) };
             match self.check_in(&scene, &mut Rng::with_seed(seed)) {
                 Ok(()) => return Ok(()),
                 Err(reason) => why = reason,
@@ -213,7 +213,7 @@ impl Fault {
         Err(why)
     }
 
-    fn check_in(&self, scene: &Scene<'_>, random: &mut Rng) -> Result<(), String> {
+    fn check_in(&self, scene: &Topology<'_>, random: &mut Rng) -> Result<(), String> {
         let needs = |count: usize| if scene.nodes.len() < count { Err(format!("it needs {count} nodes")) } else { Ok(()) };
         let mut resolve = |who: &Target| who.resolve(scene, random);
         let is_client = |name: &String| scene.clients.contains(name);
@@ -454,24 +454,24 @@ mod tests {
 
     #[test]
     fn the_error_for_an_invalid_fault_shows_the_valid_words() {
-        let says = |line: &str, word: &str| {
+        let with_message = |line: &str, word: &str| {
             let error = parse(line).unwrap_err().to_string();
             assert!(error.contains(word), "{line}: {error}");
         };
-        says("explode n1", "no fault explode: there are kill, ");
-        says("kill", "kill: the target is missing; usage: kill WHO");
-        says("kill n1 n2", "unexpected n2");
-        says("loss n1", "n1 is not a percentage");
-        says("loss 0%", "not above 0%");
-        says("loss 101%", "not above 0%");
-        says("delay 50", "is not a duration");
+        with_message("explode n1", "no fault explode: there are kill, ");
+        with_message("kill", "kill: the target is missing; usage: kill WHO");
+        with_message("kill n1 n2", "unexpected n2");
+        with_message("loss n1", "n1 is not a percentage");
+        with_message("loss 0%", "not above 0%");
+        with_message("loss 101%", "not above 0%");
+        with_message("delay 50", "is not a duration");
         for line in ["delay 0ms", "jitter 0s n1", "delay 3601s", "delay 10000000000000000000s n1"] {
-            says(line, "not above 0 and up to 1h");
+            with_message(line, "not above 0 and up to 1h");
         }
         assert_eq!(parse("delay 1h").unwrap().to_string(), "delay 1h all");
-        says("rate 0", "0 bytes");
-        says("one-way n1", "two targets");
-        says("partition", "usage: partition WHO");
-        says("pause n1,", "an empty name");
+        with_message("rate 0", "0 bytes");
+        with_message("one-way n1", "two targets");
+        with_message("partition", "usage: partition WHO");
+        with_message("pause n1,", "an empty name");
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 /// Whether the process was asked to end.
 #[derive(Clone, Debug)]
@@ -16,10 +16,10 @@ impl Interrupt {
         let sets = Arc::clone(&flag);
         ctrlc::set_handler(move || {
             if sets.swap(true, Ordering::Relaxed) {
-                std::process::exit(Ending::Interrupted as i32);
+                std::process::exit(Exit::Interrupted as i32);
             }
         })
-        .map_err(|error| Ending::Internal.says(format!("cannot handle signals: {error}")))?;
+        .map_err(|error| Exit::Internal.with_message(format!("cannot handle signals: {error}")))?;
         Ok(Interrupt(flag))
     }
 

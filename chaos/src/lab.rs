@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use self::parameters::{Length, MaxLog, NEVER, Parameters};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 #[derive(Args)]
 pub(crate) struct LabArgs {
@@ -35,7 +35,7 @@ pub(crate) struct LabArgs {
 
 enum Driver {
     Appends(Parameters),
-    Fight(Parameters),
+    ContendedPuts(Parameters),
     OneKey,
     OnePartition { conditional: bool },
     LeaderFailure,
@@ -58,7 +58,7 @@ const fn appends(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxL
 
 /// Of M-K.
 const fn fight(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Driver {
-    Driver::Fight(parameters(clients, servers, flags, max_log))
+    Driver::ContendedPuts(parameters(clients, servers, flags, max_log))
 }
 
 const N: bool = false;
@@ -108,16 +108,16 @@ const CASES: [(&str, Driver); 41] = [
     ("M-L4", Driver::Lock { clients: 10, unreliable: Y }),
 ];
 
-pub(crate) fn lab(args: &LabArgs) -> Result<Ending, Failure> {
+pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
     let mut out = io::stdout();
     if args.case == "list" {
         for (id, _) in &CASES {
             writeln!(out, "{id}")?;
         }
-        return Ok(Ending::Passed);
+        return Ok(Exit::Passed);
     }
     let Some((id, driver)) = CASES.iter().find(|(id, _)| *id == args.case) else {
-        return Err(Ending::Usage.says(format!("no case {}: `chaos lab list` prints them", args.case)));
+        return Err(Exit::Usage.with_message(format!("no case {}: `chaos lab list` prints them", args.case)));
     };
     let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
     writeln!(out, "seed={seed}")?;
@@ -127,7 +127,7 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Ending, Failure> {
     let start = Instant::now();
     let told = match driver {
         Driver::Appends(parameters) => generic::run(parameters, length(5), seed)?,
-        Driver::Fight(parameters) => puts::run(parameters, length(1), seed)?,
+        Driver::ContendedPuts(parameters) => puts::run(parameters, length(1), seed)?,
         Driver::OneKey => generic::one_key(seed)?,
         Driver::OnePartition { conditional } => partition::one_partition(*conditional, seed)?,
         Driver::LeaderFailure => counter::leader_failure(seed)?,
@@ -135,5 +135,5 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Ending, Failure> {
         Driver::Lock { clients, unreliable } => lock::lock(*clients, *unreliable, Duration::from_secs(2), seed)?,
     };
     writeln!(out, "{id} passed in {:.1} s: {told}", start.elapsed().as_secs_f64())?;
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }

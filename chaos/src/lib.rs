@@ -1,25 +1,25 @@
 //! `chaos`: injects faults into a cluster, checks the history of its clients, and reports the result as text, a drawing and an exit code.
 
-mod byhand; // `chaos up`, `inject`, `heal` and the like
 mod check; // `chaos check`
 mod cli; // the command line
 mod cluster; // real nodes and their faults
-mod ending; // exit codes
+mod exit;
+mod external; // faults for nodes that chaos did not start
 mod fault; // the notation of faults
-mod here; // faults for nodes that chaos did not start
 mod host; // network namespaces, and processes in them
 mod interrupt; // Ctrl-C
 mod journal; // the undo journal
 mod lab; // `chaos lab`
+mod manual; // `chaos up`, `inject`, `heal` and the like
 mod run; // `chaos run`
-mod sim; // `chaos sim`
+mod sim; // `chaos sim` // exit codes
 
 use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 use cli::{Cli, Command};
-use ending::{Ending, Failure};
+use exit::{Exit, Failure};
 
 /// The command line, for its manual pages and completions.
 pub fn definition() -> clap::Command {
@@ -32,9 +32,9 @@ pub fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            let ending = if error.use_stderr() { Ending::Usage } else { Ending::Passed };
+            let exit = if error.use_stderr() { Exit::Usage } else { Exit::Passed };
             let _ = error.print(); // a closed output is no error
-            return ending.into();
+            return exit.into();
         }
     };
     let outcome = match cli.command {
@@ -42,22 +42,22 @@ pub fn main() -> ExitCode {
         Command::Lab(args) => lab::lab(&args),
         Command::Run(args) => run::run(&args),
         Command::Sim(args) => sim::sim(&args),
-        Command::ByHand(command) => byhand::run(command),
+        Command::ByHand(command) => manual::run(command),
     };
     outcome.unwrap_or_else(|failure| complain(&failure)).into()
 }
 
-fn complain(failure: &Failure) -> Ending {
-    if failure.ending != Ending::ClosedPipe {
+fn complain(failure: &Failure) -> Exit {
+    if failure.exit != Exit::ClosedPipe {
         let _ = writeln!(std::io::stderr(), "chaos: {failure}"); // a closed stderr must not change the exit code
     }
-    failure.ending
+    failure.exit
 }
 
 /// A panic ends the process with exit code 70.
 fn exit_70_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let _ = writeln!(std::io::stderr(), "chaos: this is a bug: {panic}");
-        std::process::exit(Ending::Internal as i32);
+        std::process::exit(Exit::Internal as i32);
     }));
 }

@@ -42,7 +42,7 @@ use self::scenario::{CLIENT_HOSTS_MAX, Scenario};
 use self::verdict::{Broken, Outcome, Result as RunResult};
 use self::workload::Workload;
 use crate::cluster::{Cluster, Options};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::host::programs;
 use crate::interrupt::Interrupt;
 
@@ -63,7 +63,7 @@ struct RunJson<'a> {
     began: String,
 }
 
-pub(crate) fn run(args: &RunArgs) -> Result<Ending, Failure> {
+pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let scenario = Scenario::new(args)?;
     let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
     let steps =
@@ -109,7 +109,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Ending, Failure> {
         epoch: start,
     })?;
     if let Err(failure) = cluster.wait_healthy(CONVERGE_MAX) {
-        return Err(bugs(cluster.nodes()).first().map_or(failure, |bug| Ending::Violation.says(bug)));
+        return Err(bugs(cluster.nodes()).first().map_or(failure, |bug| Exit::Violation.with_message(bug)));
     }
     if are_mixed {
         cluster.pin_level()?;
@@ -124,14 +124,14 @@ pub(crate) fn run(args: &RunArgs) -> Result<Ending, Failure> {
     let faulty = stage.play(&scenario, &clients, &observer, &interrupt, &mut artifacts);
     // Also after an error the faults are healed and the records are kept.
     let healed = stage.heal_all().and_then(|()| stage.settle(&clients, &mut artifacts));
-    let (rest, settled, events) = clients.stop().map_err(|why| Ending::Io.says(why))?;
+    let (rest, settled, events) = clients.stop().map_err(|why| Exit::Io.with_message(why))?;
     stage.keep(rest, &mut artifacts)?;
     artifacts.flush()?;
-    if faulty.as_ref().is_err_and(|failure| failure.ending == Ending::Interrupted) {
+    if faulty.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted) {
         // Without the positions of unknown writes, `chaos check` may give up on this history.
         stage.cluster.stop()?;
         if let Some(violation) = stage.place(&mut artifacts)?.first() {
-            return Err(Ending::Violation.says(violation));
+            return Err(Exit::Violation.with_message(violation));
         }
     }
     let mut found = Findings::default();
@@ -172,7 +172,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Ending, Failure> {
     let broken = Broken { steps: &stage.steps, outcomes: &stage.outcomes };
     let result = RunResult::of(&scenario, seed, &history, &broken, leaders.len(), settled, found);
     artifacts.json("result.json", &result).map_err(cannot)?;
-    if result.ending() == Ending::Passed {
+    if result.exit() == Exit::Passed {
         // After a passed run the traces hold nothing new. After others they may help to find the bug.
         for trace in stage.traces() {
             let _ = std::fs::remove_file(trace); // a leftover file is harmless
@@ -180,7 +180,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Ending, Failure> {
     }
     write!(stage.out, "{result}")?;
     writeln!(stage.out, "{}", artifacts.dir().display())?;
-    Ok(result.ending())
+    Ok(result.exit())
 }
 
 /// The command that repeats the same plan.
@@ -265,7 +265,9 @@ impl Stage {
         while began.elapsed() < scenario.time {
             if interrupt.came() {
                 live.clear();
-                return Err(Ending::Interrupted.says("interrupted; all faults are healed, and history.jsonl has the calls until then"));
+                return Err(
+                    Exit::Interrupted.with_message("interrupted; all faults are healed, and history.jsonl has the calls until then")
+                );
             }
             self.cluster.turn()?;
             self.heal_due(began)?;
@@ -273,7 +275,7 @@ impl Stage {
                 live.clear();
                 self.inject(number, &step, began)?;
             }
-            let ops = clients.take(TURN).map_err(|why| Ending::Io.says(why))?;
+            let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
             self.keep(ops, artifacts)?;
             live.show(began.elapsed(), self.done, &self.cluster, observer);
         }
@@ -286,7 +288,7 @@ impl Stage {
         let injected = match self.cluster.inject(&step.fault, None) {
             Ok(injected) => injected,
             // A partition may have left no leader as a target, and the two random nodes of `one one` may be the same.
-            Err(failure) if matches!(failure.ending, Ending::Inconclusive | Ending::Usage) => {
+            Err(failure) if matches!(failure.exit, Exit::Inconclusive | Exit::Usage) => {
                 writeln!(self.out, "{at:7.1} s  not possible: {}: {failure}", step.fault)?;
                 self.outcomes[number] = Outcome::NotPossible(failure.to_string());
                 return Ok(());
@@ -330,7 +332,7 @@ impl Stage {
     /// After the last fault clients go on until the nodes have converged: they must be served again.
     fn settle(&mut self, clients: &Clients, artifacts: &mut Artifacts) -> Result<(), Failure> {
         self.cluster.wait_healthy(CONVERGE_MAX)?;
-        let ops = clients.take(TURN).map_err(|why| Ending::Io.says(why))?;
+        let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
         self.keep(ops, artifacts)
     }
 

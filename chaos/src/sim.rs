@@ -13,10 +13,10 @@ use std::io;
 
 use self::recipe::Recipe;
 use crate::cli::SimArgs;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
 
-pub(crate) fn sim(args: &SimArgs) -> Result<Ending, Failure> {
+pub(crate) fn sim(args: &SimArgs) -> Result<Exit, Failure> {
     let interrupt = Interrupt::catch()?;
     let recipe = Recipe { node_count: args.nodes, profile: args.profile, omissions: args.omissions.omissions(), sabotage: args.sabotage };
     let mut out = io::stdout().lock();

@@ -38,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft::ClusterId;
 use wire::command::SessionId;
 use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
-use wire::{AccessToken, FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Request, Welcome};
+use wire::{AccessToken, FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Welcome};
 
 use self::call::{Attempt, AttemptKind, Call, Phase};
 use self::credentials::Credentials;
@@ -48,10 +48,10 @@ use self::sessions::{CallSlot, Sessions};
 pub use self::timeouts::Timeouts;
 use self::timers::Timers;
 pub use crate::answer::{Answer, Cursor};
-use crate::ask::{Ask, Range};
 use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
-use crate::token::{Purpose, Token};
+use crate::request::{Range, Request};
+use crate::resume_token::{Purpose, ResumeToken};
 
 /// How long a write waits for a new connection to the leader although another node is connected.
 const LEADER_WAIT_US: u64 = 25_000;
@@ -157,11 +157,11 @@ impl Core {
     }
 
     /// Starts a call. It finishes within `timeout_us`.
-    pub fn submit(&mut self, now_us: u64, ask: Ask, timeout_us: u64) -> CallNumber {
+    pub fn submit(&mut self, now_us: u64, request: Request, timeout_us: u64) -> CallNumber {
         let deadline_us = self.passed(now_us).saturating_add(timeout_us);
-        let checked = ask.check();
-        let target = if let Ask::Status { address } = &ask { Some(self.servers.add(address)) } else { None };
-        let number = self.enter(Call::new(ask, deadline_us));
+        let checked = request.check();
+        let target = if let Request::Status { address } = &request { Some(self.servers.add(address)) } else { None };
+        let number = self.enter(Call::new(request, deadline_us));
         match (checked, target) {
             (Err(reason), _) => self.finish(number, Err(ClerkError::Rejected { reason })),
             (_, Some(None)) => self.finish(number, Err(ClerkError::NotDone { endpoints: Vec::new() })), // no room for its address
@@ -174,11 +174,11 @@ impl Core {
     /// load.
     ///
     /// # Panics
-    /// If the token belongs to another write: see [`Token::is_of`].
-    pub fn resume(&mut self, now_us: u64, ask: Ask, token: Token, timeout_us: u64) -> CallNumber {
-        assert!(token.is_of(&ask), "a resume token of another write");
+    /// If the token belongs to another write: see [`ResumeToken::is_of`].
+    pub fn resume(&mut self, now_us: u64, request: Request, token: ResumeToken, timeout_us: u64) -> CallNumber {
+        assert!(token.is_of(&request), "a resume token of another write");
         let deadline_us = self.passed(now_us).saturating_add(timeout_us);
-        let mut call = Call::new(ask, deadline_us);
+        let mut call = Call::new(request, deadline_us);
         call.slot = Some(CallSlot { session: token.session, birth_index: token.birth_index, seq: token.seq });
         call.resumed = Some(token.purpose);
         call.lost = true;
@@ -213,9 +213,17 @@ impl Core {
     /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns a token for a write with this digest. Once that
     /// write was `resume`d, and is answered or the cluster has forgotten the session (`Unknown` without a token), none of the older writes can take
     /// effect any more.
-    pub fn leave_session(&mut self, op_digest: u32) -> Option<Token> {
+    pub fn leave_session(&mut self, op_digest: u32) -> Option<ResumeToken> {
         let CallSlot { session, birth_index, seq } = self.sessions.leave()?;
-        Some(Token { purpose: Purpose::Load, cluster_id: self.cluster_id?, origin: self.origin, session, birth_index, seq, op_digest })
+        Some(ResumeToken {
+            purpose: Purpose::Load,
+            cluster_id: self.cluster_id?,
+            origin: self.origin,
+            session,
+            birth_index,
+            seq,
+            op_digest,
+        })
     }
 
     /// Ends a call now, as if it had timed out.
@@ -381,7 +389,7 @@ impl Core {
     fn enter(&mut self, call: Call) -> CallNumber {
         let number = CallNumber(self.next_call);
         self.next_call += 1;
-        self.refresh.needs_leader |= call.ask.is_write();
+        self.refresh.needs_leader |= call.request.is_write();
         self.calls.insert(number, call);
         self.choosing.insert(number);
         number
@@ -404,8 +412,8 @@ impl Core {
     fn place(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else { return self.end_sweep(number) };
-        let is_bound = call.ask.is_bound();
-        let is_status = matches!(call.ask, Ask::Status { .. });
+        let is_bound = call.request.is_bound();
+        let is_status = matches!(call.request, Request::Status { .. });
         if let Some(attempt) = call.attempt_at(id) {
             // It has this request already. If it is alive, another copy does not help; if it has fallen silent, the connection may be dead.
             let timeout_us = self.servers.reply_timeout_us(id, &self.timeouts);
@@ -468,7 +476,7 @@ impl Core {
     fn send(&mut self, number: CallNumber, id: ServerId) {
         let Some(connection) = self.servers.get(id).link.connection() else { return };
         let Some(call) = self.calls.get_mut(&number) else { return };
-        if matches!(call.ask, Ask::Write(_)) && call.slot.is_none() {
+        if matches!(call.request, Request::Write(_)) && call.slot.is_none() {
             call.slot = self.sessions.assign();
             if call.slot.is_none() {
                 call.phase = Phase::Queued;
@@ -479,50 +487,56 @@ impl Core {
         let request = RequestId(self.next_request);
         self.next_request += 1;
         let mut bytes = Vec::new();
-        match (&call.ask, call.slot) {
-            (Ask::Write(op), Some(slot)) => {
+        match (&call.request, call.slot) {
+            (Request::Write(op), Some(slot)) => {
                 let id = match call.resumed {
                     Some(Purpose::Load) => Sessions::fence_id(slot),
                     Some(Purpose::Write) | None => self.sessions.call_id(slot),
                 };
                 wire::encode_write_request(request.0, &id, op, &mut bytes);
             }
-            (Ask::Get { key }, ..) => wire::encode_request(request.0, &Request::Get { key }, &mut bytes),
-            (Ask::GetStale { key }, ..) => wire::encode_request(request.0, &Request::GetStale { key }, &mut bytes),
-            (Ask::GetMany { keys, stale }, ..) => {
+            (Request::Get { key }, ..) => wire::encode_request(request.0, &wire::Request::Get { key }, &mut bytes),
+            (Request::GetStale { key }, ..) => wire::encode_request(request.0, &wire::Request::GetStale { key }, &mut bytes),
+            (Request::GetMany { keys, stale }, ..) => {
                 let keys = keys.iter().map(Vec::as_slice).collect();
-                wire::encode_request(request.0, &Request::GetMany { stale: *stale, keys }, &mut bytes);
+                wire::encode_request(request.0, &wire::Request::GetMany { stale: *stale, keys }, &mut bytes);
             }
-            (Ask::Scan(Range { from, to, limit, keys_only, stale }), ..) => {
+            (Request::Scan(Range { from, to, limit, keys_only, stale }), ..) => {
                 let (stale, keys_only, to, limit) = (*stale, *keys_only, to.as_deref(), *limit);
-                wire::encode_request(request.0, &Request::Scan(wire::Scan { stale, keys_only, from, to, limit }), &mut bytes);
+                wire::encode_request(request.0, &wire::Request::Scan(wire::Scan { stale, keys_only, from, to, limit }), &mut bytes);
             }
-            (Ask::Watch { range, since, .. }, ..) => {
+            (Request::Watch { range, since, .. }, ..) => {
                 let Range { from, to, keys_only, .. } = range;
                 let (to, wait_ms) = (to.as_deref(), call.wait_ms());
                 let watch = wire::Watch { from, to, since: *since, keys_only: *keys_only, wait_ms };
-                wire::encode_request(request.0, &Request::Watch(watch), &mut bytes);
+                wire::encode_request(request.0, &wire::Request::Watch(watch), &mut bytes);
             }
-            (Ask::ChangeMembers(change), ..) => {
+            (Request::ChangeMembers(change), ..) => {
                 let before = *call.tried_after.get_or_insert(self.sessions.known_index());
-                let request_body = Request::ChangeMembers { tried_after: call.maybe().then_some(before), change: change.clone() };
+                let request_body = wire::Request::ChangeMembers { tried_after: call.maybe().then_some(before), change: change.clone() };
                 wire::encode_request(request.0, &request_body, &mut bytes);
             }
-            (Ask::WaitLock { name, token, unused, .. }, ..) => {
-                let wait = Request::WaitLock { name, token: *token, wait_ms: call.wait_ms(), unused: *unused };
+            (Request::WaitLock { name, token, unused, .. }, ..) => {
+                let wait = wire::Request::WaitLock { name, token: *token, wait_ms: call.wait_ms(), unused: *unused };
                 wire::encode_request(request.0, &wait, &mut bytes);
             }
-            (Ask::Locks { from, after }, ..) => wire::encode_request(request.0, &Request::Locks { from, after: *after }, &mut bytes),
-            (Ask::Leases { after }, ..) => wire::encode_request(request.0, &Request::Leases { after: *after }, &mut bytes),
-            (Ask::WhoAmI, ..) => wire::encode_request(request.0, &Request::WhoAmI, &mut bytes),
-            (Ask::Backup { cursor }, ..) => {
-                wire::encode_request(request.0, &Request::Backup { part: cursor.map_or(0, |cursor| cursor.scan) }, &mut bytes);
+            (Request::Locks { from, after }, ..) => {
+                wire::encode_request(request.0, &wire::Request::Locks { from, after: *after }, &mut bytes)
             }
-            (Ask::Users, ..) => wire::encode_request(request.0, &Request::Users, &mut bytes),
-            (Ask::PinLevel { level }, ..) => wire::encode_request(request.0, &Request::PinLevel { level: *level }, &mut bytes),
-            (Ask::TransferLeader { to }, ..) => wire::encode_request(request.0, &Request::TransferLeader { to: to.clone() }, &mut bytes),
-            (Ask::ScanNext { cursor }, ..) => wire::encode_request(request.0, &Request::ScanNext { scan: cursor.scan }, &mut bytes),
-            _ => wire::encode_request(request.0, &Request::Status, &mut bytes),
+            (Request::Leases { after }, ..) => wire::encode_request(request.0, &wire::Request::Leases { after: *after }, &mut bytes),
+            (Request::WhoAmI, ..) => wire::encode_request(request.0, &wire::Request::WhoAmI, &mut bytes),
+            (Request::Backup { cursor }, ..) => {
+                wire::encode_request(request.0, &wire::Request::Backup { part: cursor.map_or(0, |cursor| cursor.scan) }, &mut bytes);
+            }
+            (Request::Users, ..) => wire::encode_request(request.0, &wire::Request::Users, &mut bytes),
+            (Request::PinLevel { level }, ..) => wire::encode_request(request.0, &wire::Request::PinLevel { level: *level }, &mut bytes),
+            (Request::TransferLeader { to }, ..) => {
+                wire::encode_request(request.0, &wire::Request::TransferLeader { to: to.clone() }, &mut bytes)
+            }
+            (Request::ScanNext { cursor }, ..) => {
+                wire::encode_request(request.0, &wire::Request::ScanNext { scan: cursor.scan }, &mut bytes)
+            }
+            _ => wire::encode_request(request.0, &wire::Request::Status, &mut bytes),
         }
         self.requests.insert(request, number);
         call.attempts.insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::Call });
@@ -660,14 +674,16 @@ impl Core {
 fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> Option<ServerId> {
     let is_avoided = |id: ServerId| servers.get(id).avoided_until_us.is_some_and(|until_us| now_us < until_us);
     let open = |id: &ServerId| !call.tried.contains(id);
-    match &call.ask {
-        Ask::Status { address } => return servers.find(address).filter(open),
-        Ask::ScanNext { cursor } | Ask::Backup { cursor: Some(cursor) } => return servers.by_connection(cursor.connection).filter(open),
+    match &call.request {
+        Request::Status { address } => return servers.find(address).filter(open),
+        Request::ScanNext { cursor } | Request::Backup { cursor: Some(cursor) } => {
+            return servers.by_connection(cursor.connection).filter(open);
+        }
         _ => {}
     }
-    let preferred = match &call.ask {
-        Ask::Watch { .. } => servers.watched,
-        ask if ask.prefers_leader() => servers.leader,
+    let preferred = match &call.request {
+        Request::Watch { .. } => servers.watched,
+        request if request.prefers_leader() => servers.leader,
         _ => None,
     };
     let is_worth_waiting = |leader: ServerId| {
@@ -678,7 +694,7 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
         is_redirected || leader.failed.is_none() && !(is_slow && has_other)
     };
     if let Some(preferred) = preferred.filter(|id| open(id) && !is_avoided(*id))
-        && (servers.get(preferred).link.is_ready() || call.ask.is_write() && is_worth_waiting(preferred))
+        && (servers.get(preferred).link.is_ready() || call.request.is_write() && is_worth_waiting(preferred))
     {
         return Some(preferred);
     }

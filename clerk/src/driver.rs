@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use raft::{ClusterId, Index, NodeId};
 use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus};
 
-use crate::ask::Ask;
 use crate::core::{Answer, CallNumber, Core};
 use crate::error::{ClerkError, effective, local};
 use crate::handle::blocking::block_on;
@@ -18,7 +17,8 @@ use crate::lists::Listed;
 use crate::options::{Options, new_core};
 use crate::overview::{Answers, Overview, Verdict};
 use crate::reason::{Reason, Tried};
-use crate::token::Token;
+use crate::request::Request;
+use crate::resume_token::ResumeToken;
 use crate::transport::{Finished, Transport, micros};
 
 /// Longest wait of one turn. Waking up once an hour costs nothing.
@@ -34,7 +34,7 @@ const BALANCER_TRIES: u32 = 12;
 
 /// A client for tools with their own event loop, and for operators' requests. Applications use [`Clerk`](crate::Clerk).
 ///
-/// It has no thread, so it works only while one of its methods runs. It sends any [`Ask`], and returns the outcome of a write as data, even if
+/// It has no thread, so it works only while one of its methods runs. It sends any [`Request`], and returns the outcome of a write as data, even if
 /// that has changed nothing.
 #[derive(Debug)]
 pub struct Driver {
@@ -57,19 +57,19 @@ impl Driver {
     }
 
     /// Makes a call, and waits for its answer.
-    pub fn call(&mut self, ask: Ask) -> Result<Answer, ClerkError> {
-        let call = self.submit(ask, self.options.timeout);
+    pub fn call(&mut self, request: Request) -> Result<Answer, ClerkError> {
+        let call = self.submit(request, self.options.timeout);
         self.wait(call)
     }
 
     /// The leases that this user may see, by id.
     pub fn leases(&mut self) -> Result<Vec<Listed<LeaseStatus>>, ClerkError> {
-        block_on(lists::leases(|ask| ready(self.call(ask))))
+        block_on(lists::leases(|request| ready(self.call(request))))
     }
 
     /// The holders and waiters of the locks with this prefix.
     pub fn locks(&mut self, prefix: impl AsRef<[u8]>) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
-        block_on(lists::locks(prefix.as_ref(), |ask| ready(self.call(ask))))
+        block_on(lists::locks(prefix.as_ref(), |request| ready(self.call(request))))
     }
 
     /// Makes the next call for a lock or lease, or waits for at most `wait` until one is due. It returns early when a
@@ -77,8 +77,8 @@ impl Driver {
     pub fn keep_alive(&mut self, kept: &mut KeepAlive, wait: Duration) -> Result<(), ClerkError> {
         match kept.next(since_boot(), self.options.timeout, wait) {
             Step::Sleep(time) => self.step(time).map(drop),
-            Step::Call(ask, timeout) => {
-                let call = self.submit(ask, timeout);
+            Step::Call(request, timeout) => {
+                let call = self.submit(request, timeout);
                 // Without its answer, a claim could not be released.
                 let outcome = if kept.is_acquiring() { Some(self.wait(call)) } else { self.wait_for(call, Duration::MAX).transpose() };
                 let Some(outcome) = outcome else {
@@ -92,14 +92,14 @@ impl Driver {
 
     /// Releases a lock or stops waiting for it, or revokes a lease. [`ClerkError::LockLost`], [`ClerkError::LeaseNotFound`]: it had ended.
     pub fn release(&mut self, kept: &KeepAlive) -> Result<(), ClerkError> {
-        let Some((ask, timeout)) = kept.release(self.options.timeout) else { return Ok(()) };
-        let call = self.submit(ask, timeout);
+        let Some((request, timeout)) = kept.release(self.options.timeout) else { return Ok(()) };
+        let call = self.submit(request, timeout);
         effective(self.wait(call)?.written()).map(drop)
     }
 
     /// Changes the membership of the cluster. Returns the log index of the new one.
     pub fn change_members(&mut self, change: MemberChange) -> Result<Index, ClerkError> {
-        match self.call(Ask::ChangeMembers(change))? {
+        match self.call(Request::ChangeMembers(change))? {
             Answer::Changed { position } => Ok(position),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -107,7 +107,7 @@ impl Driver {
 
     /// Sets the highest level that the cluster may have; `None`: the highest that all members support. Returns the log index of the change.
     pub fn pin_level(&mut self, level: Option<u16>) -> Result<Index, ClerkError> {
-        match self.call(Ask::PinLevel { level })? {
+        match self.call(Request::PinLevel { level })? {
             Answer::Changed { position } => Ok(position),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -115,7 +115,7 @@ impl Driver {
 
     /// Hands leadership to the voter with this name, or to any. Returns the new leader.
     pub fn transfer_leader(&mut self, to: Option<&str>) -> Result<NodeId, ClerkError> {
-        match self.call(Ask::TransferLeader { to: to.map(str::to_owned) })? {
+        match self.call(Request::TransferLeader { to: to.map(str::to_owned) })? {
             Answer::Transferred { leader } => Ok(leader),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -123,7 +123,7 @@ impl Driver {
 
     /// The status of the node at this address.
     pub fn status(&mut self, address: &str) -> Result<NodeStatus, ClerkError> {
-        match self.call(Ask::Status { address: address.into() })? {
+        match self.call(Request::Status { address: address.into() })? {
             Answer::Status(status) => Ok(*status),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -164,7 +164,7 @@ impl Driver {
         while !unasked.is_empty() {
             let calls: Vec<(String, CallNumber)> = std::mem::take(&mut unasked)
                 .into_iter()
-                .map(|address| (address.clone(), self.submit(Ask::Status { address }, timeout)))
+                .map(|address| (address.clone(), self.submit(Request::Status { address }, timeout)))
                 .collect();
             for (address, call) in calls {
                 let answer = match self.wait(call) {
@@ -219,7 +219,7 @@ impl Driver {
         let (voters, answering) = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
         if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
-            let call = self.submit(Ask::GetMany { keys: Vec::new(), stale: false }, CATCH_UP_MAX.min(self.options.timeout));
+            let call = self.submit(Request::GetMany { keys: Vec::new(), stale: false }, CATCH_UP_MAX.min(self.options.timeout));
             if self.wait(call).is_ok() {
                 overview.verdict = Verdict::Partial;
             }
@@ -228,18 +228,18 @@ impl Driver {
     }
 
     /// Starts a call without waiting for it. Any number may be in flight; a session sends 64 writes at a time.
-    pub fn submit(&mut self, ask: Ask, timeout: Duration) -> CallNumber {
+    pub fn submit(&mut self, request: Request, timeout: Duration) -> CallNumber {
         let now_us = self.transport.now_us();
-        self.transport.core_mut(0).submit(now_us, ask, micros(timeout))
+        self.transport.core_mut(0).submit(now_us, request, micros(timeout))
     }
 
     /// Like `submit`, for a write of unknown outcome.
     ///
     /// # Panics
-    /// If the token belongs to another write: see [`Token::is_of`].
-    pub fn submit_resumed(&mut self, token: Token, ask: Ask, timeout: Duration) -> CallNumber {
+    /// If the token belongs to another write: see [`ResumeToken::is_of`].
+    pub fn submit_resumed(&mut self, token: ResumeToken, request: Request, timeout: Duration) -> CallNumber {
         let now_us = self.transport.now_us();
-        self.transport.core_mut(0).resume(now_us, ask, token, micros(timeout))
+        self.transport.core_mut(0).resume(now_us, request, token, micros(timeout))
     }
 
     /// Uses one session for all writes until [`leave_session`](Driver::leave_session), even if the outcome of some is unknown. Then one token settles
@@ -252,7 +252,7 @@ impl Driver {
     /// [digest](Token::digest_of). Once any clerk has [resumed](Driver::submit_resumed) it, none of the older writes can take effect any more. That holds
     /// after an answer, and after [`ClerkError::Unknown`] without a token, which means that the cluster has forgotten the session; then repeat the
     /// next write.
-    pub fn leave_session(&mut self, next_digest: u32) -> Option<Token> {
+    pub fn leave_session(&mut self, next_digest: u32) -> Option<ResumeToken> {
         self.transport.core_mut(0).leave_session(next_digest)
     }
 

@@ -10,7 +10,7 @@ use wire::limits::{
 use wire::{RejectedReason, WriteOutcome, Written};
 
 use crate::reason::Tried;
-use crate::token::Token;
+use crate::resume_token::ResumeToken;
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +26,7 @@ pub enum ClerkError {
     #[error("unknown, it may have happened: {}", last_reasons(endpoints))]
     Unknown {
         /// Settles the call; it takes effect at most once. `None`: its session is gone, so only a read of the key can tell.
-        resume: Option<Box<Token>>,
+        resume: Option<Box<ResumeToken>>,
         /// Every endpoint tried, and why it did not help.
         endpoints: Vec<Tried>,
     },
@@ -48,7 +48,7 @@ pub enum ClerkError {
         /// The last refusal.
         message: String,
         /// The token that was to be settled. It is still valid at its own cluster.
-        resume: Option<Box<Token>>,
+        resume: Option<Box<ResumeToken>>,
         /// Every endpoint tried, and why it did not help.
         endpoints: Vec<Tried>,
     },
@@ -127,7 +127,7 @@ impl ClerkError {
     }
 
     /// The token that settles the call, if its outcome is unknown.
-    pub fn resume(&self) -> Option<&Token> {
+    pub fn resume(&self) -> Option<&ResumeToken> {
         match self {
             ClerkError::Unknown { resume, .. } | ClerkError::Refused { resume, .. } => resume.as_deref(),
             _ => None,

@@ -17,7 +17,6 @@ use wire::{Expect, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, Write
 use worker::{Order, Pending, Worker, locked};
 
 use crate::answer::{Answer, Deleted, Incremented, Reading, StaleReading, Stored};
-use crate::ask::Ask;
 use crate::cache::Listing;
 use crate::driver::Driver;
 use crate::endpoint::parse_endpoint;
@@ -25,7 +24,8 @@ use crate::error::{ClerkError, effective, local};
 use crate::lists;
 use crate::lists::Listed;
 use crate::options::Options;
-use crate::token::Token;
+use crate::request::Request;
+use crate::resume_token::ResumeToken;
 use crate::transport::micros;
 
 /// Writes of unknown outcome that are kept for `settle`.
@@ -45,7 +45,7 @@ pub struct Clerk(pub(crate) AsyncClerk);
 pub struct AsyncClerk {
     pub(crate) worker: Arc<Worker>,
     pub(crate) timeout: Duration,
-    unsettled: Arc<Mutex<VecDeque<(Token, Ask)>>>,
+    unsettled: Arc<Mutex<VecDeque<(ResumeToken, Request)>>>,
 }
 
 impl Clerk {
@@ -63,14 +63,14 @@ impl Clerk {
 
     /// Starts any call without waiting for it. Calls in flight together take effect in any order. The answer to a write is `Ok` even if it has
     /// changed nothing: see [`Written::outcome`].
-    pub fn submit(&self, ask: Ask, timeout: Duration) -> Pending {
-        self.0.submit(ask, timeout)
+    pub fn submit(&self, request: Request, timeout: Duration) -> Pending {
+        self.0.submit(request, timeout)
     }
 
     /// Like `submit`, for a write of unknown outcome, perhaps of another process. It takes effect at most once.
     /// [`ClerkError::Declined`]: the token belongs to another write.
-    pub fn submit_resumed(&self, token: Token, ask: Ask, timeout: Duration) -> Pending {
-        self.0.submit_resumed(token, ask, timeout)
+    pub fn submit_resumed(&self, token: ResumeToken, request: Request, timeout: Duration) -> Pending {
+        self.0.submit_resumed(token, request, timeout)
     }
 
     /// A client of the same cluster with its own connections, for the status and for changes of the members.
@@ -108,17 +108,17 @@ impl AsyncClerk {
     }
 
     /// See [`Clerk::submit`].
-    pub fn submit(&self, ask: Ask, timeout: Duration) -> Pending {
-        self.worker.order(|reply| Order::Call { ask, resumed: None, timeout, reply })
+    pub fn submit(&self, request: Request, timeout: Duration) -> Pending {
+        self.worker.order(|reply| Order::Call { request, resumed: None, timeout, reply })
     }
 
     /// See [`Clerk::submit_resumed`].
-    pub fn submit_resumed(&self, token: Token, ask: Ask, timeout: Duration) -> Pending {
-        self.worker.order(|reply| Order::Call { ask, resumed: Some(token), timeout, reply })
+    pub fn submit_resumed(&self, token: ResumeToken, request: Request, timeout: Duration) -> Pending {
+        self.worker.order(|reply| Order::Call { request, resumed: Some(token), timeout, reply })
     }
 
-    pub(crate) fn call(&self, ask: Ask) -> Pending {
-        self.submit(ask, self.timeout)
+    pub(crate) fn call(&self, request: Request) -> Pending {
+        self.submit(request, self.timeout)
     }
 
     pub(crate) fn sleep(&self, time: Duration) -> Pending<()> {
@@ -157,7 +157,7 @@ macro_rules! operations {
 operations! {
     /// Reads `key`, with the effects of all calls that finished before this one began.
     async fn get(&self, key: impl AsRef<[u8]>) -> Reading {
-        match self.call(Ask::Get { key: key.as_ref().to_vec() }).await? {
+        match self.call(Request::Get { key: key.as_ref().to_vec() }).await? {
             Answer::Value { value, position } => Ok(Reading { value, position }),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -165,7 +165,7 @@ operations! {
 
     /// Reads what any one node has applied under `key`, even without a leader. The result says how old it may be.
     async fn get_stale(&self, key: impl AsRef<[u8]>) -> StaleReading {
-        match self.call(Ask::GetStale { key: key.as_ref().to_vec() }).await? {
+        match self.call(Request::GetStale { key: key.as_ref().to_vec() }).await? {
             Answer::StaleValue { value, position, age_ms } => Ok(StaleReading { value, position, age_ms }),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -174,7 +174,7 @@ operations! {
     /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the request.
     async fn get_many(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Listing {
         let keys = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
-        let (page, _) = self.call(Ask::GetMany { keys, stale: false }).await?.page();
+        let (page, _) = self.call(Request::GetMany { keys, stale: false }).await?.page();
         Ok(Listing { items: page.items, position: page.position })
     }
 
@@ -239,20 +239,20 @@ operations! {
 
     /// The leases that this user may see, by id.
     async fn leases(&self) -> Vec<Listed<LeaseStatus>> {
-        lists::leases(|ask| self.call(ask)).await
+        lists::leases(|request| self.call(request)).await
     }
 
     /// The holders and waiters of the locks with this prefix.
     async fn locks(&self, prefix: impl AsRef<[u8]>) -> Vec<Listed<LockClaim>> {
-        lists::locks(prefix.as_ref(), |ask| self.call(ask)).await
+        lists::locks(prefix.as_ref(), |request| self.call(request)).await
     }
 
     /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`]. It takes effect at most once, and fails if it has
     /// changed nothing. The last 512 such writes are kept; any other stays `Unknown`, without a token.
-    async fn settle(&self, token: &Token) -> Written {
+    async fn settle(&self, token: &ResumeToken) -> Written {
         let kept = locked(&self.unsettled).iter().find(|(kept, _)| kept == token).cloned();
-        let (token, ask) = kept.ok_or(ClerkError::Unknown { resume: None, endpoints: Vec::new() })?;
-        let written = self.submit_resumed(token, ask, self.timeout).await?.written();
+        let (token, request) = kept.ok_or(ClerkError::Unknown { resume: None, endpoints: Vec::new() })?;
+        let written = self.submit_resumed(token, request, self.timeout).await?.written();
         locked(&self.unsettled).retain(|(kept, _)| *kept != token);
         effective(written)
     }

@@ -7,9 +7,9 @@ use raft::Index;
 use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, WriteOutcome};
 
 use crate::answer::Answer;
-use crate::ask::Ask;
 use crate::backoff::Backoff;
 use crate::error::{ClerkError, effective};
+use crate::request::Request;
 use crate::transport::micros;
 
 /// A node replies after this time, even if others still hold the lock.
@@ -60,7 +60,7 @@ enum Job {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     /// Make this call with this timeout, and pass its outcome to `finished`.
-    Call(Ask, Duration),
+    Call(Request, Duration),
     Sleep(Duration),
 }
 
@@ -141,7 +141,7 @@ impl KeepAlive {
     pub(crate) fn next(&mut self, now: Duration, timeout: Duration, wait: Duration) -> Step {
         let sleep = |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
         let due = if self.state == State::Acquired { self.renewal_due.max(self.paused_until).min(self.expires) } else { self.paused_until };
-        let (job, ask, timeout) = match &self.lock {
+        let (job, request, timeout) = match &self.lock {
             _ if self.has_ended_at(now) => return sleep(Duration::MAX),
             _ if now < due => return sleep(due),
             Some((name, shared)) if self.expires <= now => {
@@ -153,7 +153,7 @@ impl KeepAlive {
                 let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
                 (
                     Job::Wait,
-                    Ask::WaitLock { name: name.clone(), token: self.token, wait_ms, unused: false },
+                    Request::WaitLock { name: name.clone(), token: self.token, wait_ms, unused: false },
                     wait + timeout.min(self.interval),
                 )
             }
@@ -164,7 +164,7 @@ impl KeepAlive {
             ),
         };
         self.call = (job, now);
-        Step::Call(ask, timeout)
+        Step::Call(request, timeout)
     }
 
     /// Returns the error of a call that has failed.
@@ -207,7 +207,7 @@ impl KeepAlive {
     }
 
     /// The call that ends it, and its timeout. `None`: there is nothing to end.
-    pub(crate) fn release(&self, timeout: Duration) -> Option<(Ask, Duration)> {
+    pub(crate) fn release(&self, timeout: Duration) -> Option<(Request, Duration)> {
         let op = match &self.lock {
             _ if self.token == Index(0) => return None,
             Some((name, _)) => Op::Lock(LockOp::Release { name, token: self.token }),

@@ -5,7 +5,6 @@
 
 // Without I/O.
 mod answer; // results of calls
-pub mod ask; // calls and their limits
 mod backoff; // pauses after failures
 pub mod core; // which server next, which retry is safe
 pub mod endpoint; // addresses of servers
@@ -15,7 +14,6 @@ mod lists; // lists that come in several replies
 pub mod namespace; // prefixes that separate users of a cluster
 pub mod overview; // the status of a whole cluster
 pub mod reason; // why a server did not help
-pub mod token; // settles a write of unknown outcome
 
 // Sockets and threads.
 mod driver; // a core on the caller's thread
@@ -25,12 +23,13 @@ pub mod transport; // the sockets of cores
 // For applications.
 pub mod cache; // reads from memory
 mod handle; // the blocking and the async client
+pub mod request; // calls and their limits
+pub mod resume_token; // settles a write of unknown outcome
 
 pub use core::{CallNumber, Timeouts};
 
 pub use address::AddressError;
 pub use answer::{Answer, Cursor, Deleted, Incremented, Reading, StaleReading, Stored};
-pub use ask::{Ask, Range};
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use driver::Driver;
 pub use endpoint::{parse_endpoint, parse_endpoints};
@@ -47,7 +46,7 @@ pub use handle::transaction::AsyncTransaction;
 pub use handle::transaction::Transaction;
 #[cfg(feature = "async")]
 pub use handle::watch::AsyncWatch;
-pub use handle::watch::{Follow, Update, Watch, WatchOptions};
+pub use handle::watch::{Update, Watch, WatchOptions, WatchState};
 pub use handle::worker::Pending;
 pub use keep_alive::{KeepAlive, since_boot};
 pub use lists::Listed;
@@ -56,8 +55,9 @@ pub use options::{DEFAULT_TIMEOUT, Options, new_core, read_token};
 pub use overview::{Overview, Verdict};
 pub use raft::{ClusterId, Index, NodeId, Term};
 pub use reason::{Reason, Tried};
+pub use request::{Range, Request};
+pub use resume_token::{Purpose, ResumeToken};
 pub use tls::{Client as Tls, FileError as TlsError};
-pub use token::{Purpose, Token};
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
 pub use wire::{

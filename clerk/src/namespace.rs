@@ -4,7 +4,7 @@
 
 use wire::{Item, RejectedReason};
 
-use crate::ask::Range;
+use crate::request::Range;
 
 const SEPARATOR: u8 = b'/';
 

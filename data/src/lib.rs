@@ -15,7 +15,7 @@
 //! ```
 //! use data::fake::FakeDisk;
 //! use data::{Identity, Options, Store, cluster_id, init};
-//! use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveToken, Term};
+//! use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveId, Term};
 //!
 //! let entry = |term, payload: &[u8]| {
 //!     let header = EntryHeader { term: Term(term), time_ms: 0, payload_len: payload.len() as u32, kind: EntryKind::Command };
@@ -31,7 +31,7 @@
 //! let meta = EntryHeader::decode(&put).unwrap().meta(Index(2));
 //! store.stage(Index(2), &[&put]);
 //! let hard_state = HardState { term: Term(1), voted_for: Some(NodeId(1)) };
-//! store.save(&Save { token: SaveToken(1), hard_state, commit_index: Index(1), entries: vec![meta] })?;
+//! store.save(&Save { id: SaveId(1), hard_state, commit_index: Index(1), entries: vec![meta] })?;
 //!
 //! disk.crash_losing_all();
 //! let (_, recovered) = Store::open(disk, &identity, Options::default())?;

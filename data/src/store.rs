@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
-use raft::{CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveToken, Start, Terms};
+use raft::{CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId, Start, Terms};
 pub use repair::Notice;
 pub(crate) use repair::Repairs;
 
@@ -99,7 +99,7 @@ pub struct Store {
     loaded: Cache,
     /// The first staged entry that is not written. From here on `places` is outdated.
     unsaved: Option<Index>,
-    pending: Option<SaveToken>,
+    pending: Option<SaveId>,
     waiting: Option<DeferredSave>,
     no_space: bool,
     is_space_short: bool,
@@ -226,7 +226,7 @@ impl Store {
     }
 
     /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`, do not save anything until `poll_saved` returns
-    /// its token. On a full disk the save is pending until there is room: nothing was promised yet, so the node need not stop.
+    /// its id. On a full disk the save is pending until there is room: nothing was promised yet, so the node need not stop.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
         assert!(self.waiting.is_none(), "a save while another waits for room");
         let first_index = save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
@@ -276,17 +276,17 @@ impl Store {
         Ok(match status {
             SyncStatus::Done => self.record_vote().map(|()| SaveStatus::Synced)?,
             SyncStatus::Pending => {
-                self.pending = Some(save.token);
+                self.pending = Some(save.id);
                 SaveStatus::Pending
             }
         })
     }
 
     /// Returns the pending save once its sync has finished.
-    pub fn poll_saved(&mut self) -> Result<Option<SaveToken>, StoreError> {
+    pub fn poll_saved(&mut self) -> Result<Option<SaveId>, StoreError> {
         if self.has_room_again() {
             let save = self.waiting.as_ref().map(|waiting| waiting.save.clone()).expect("it waits for room");
-            return Ok((self.write_save(&save)? == SaveStatus::Synced).then_some(save.token));
+            return Ok((self.write_save(&save)? == SaveStatus::Synced).then_some(save.id));
         }
         if self.pending.is_none() && !self.poisoned {
             return Ok(None);
@@ -295,8 +295,8 @@ impl Store {
             let name = store.current.name;
             store.disk.sync_finished().map_err(io_error(name, "write or sync"))
         })?;
-        let Some(token) = self.pending.take_if(|_| finished) else { return Ok(None) };
-        self.record_vote().map(|()| Some(token))
+        let Some(id) = self.pending.take_if(|_| finished) else { return Ok(None) };
+        self.record_vote().map(|()| Some(id))
     }
 
     /// Whether a save that waits for disk space could be written now: call `poll_saved`.

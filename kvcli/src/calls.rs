@@ -8,7 +8,7 @@ use std::io::{
 };
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Op, Overview, Token, Tried, Written};
+use clerk::{Answer, CallNumber, ClerkError, Driver, Op, Overview, Request, ResumeToken, Tried, Written};
 use interrupts::Interrupts;
 
 use crate::cli::settings::{Settings, clerk, finish_line};
@@ -19,15 +19,20 @@ use crate::output::escape::escape;
 const QUIET: Duration = Duration::from_secs(1);
 
 /// Runs one call. `finish` returns the command that settles it, if its outcome is unknown.
-pub(crate) fn run(clerk: &mut Driver, ask: Ask, settings: &Settings, finish: impl Fn(&Token) -> String) -> Result<Answer, Failure> {
+pub(crate) fn run(
+    clerk: &mut Driver,
+    request: Request,
+    settings: &Settings,
+    finish: impl Fn(&ResumeToken) -> String,
+) -> Result<Answer, Failure> {
     let interrupts = Interrupts::catch()?;
     let hint = |error: &ClerkError| hint(error, settings);
     let wrap = |error: ClerkError| Failure::Clerk { finish: error.resume().map(&finish), hint: hint(&error), error };
     clerk.watch_descriptor(interrupts.descriptor()).map_err(wrap)?;
     let began = Instant::now();
     let call = match settings.resume {
-        Some(token) => clerk.submit_resumed(token, ask, settings.timeout),
-        None => clerk.submit(ask, settings.timeout),
+        Some(token) => clerk.submit_resumed(token, request, settings.timeout),
+        None => clerk.submit(request, settings.timeout),
     };
     let mut told = !io::stderr().is_terminal();
     let mut interrupted = false;
@@ -59,15 +64,15 @@ pub(crate) fn run(clerk: &mut Driver, ask: Ask, settings: &Settings, finish: imp
 
 /// Makes one write. If it is interrupted or its outcome is unknown, the error has the command that settles it.
 pub(crate) fn settle(settings: &Settings, op: Op<'_>, name: &str, arguments: &str) -> Result<Written, Failure> {
-    let ask = Ask::from(op);
+    let request = Request::from(op);
     if let Some(token) = settings.resume
-        && !token.is_of(&ask)
+        && !token.is_of(&request)
     {
         return Err(Failure::Usage("--resume: the token was made for another command, key or value".into()));
     }
-    let finish = |token: &Token| finish_line(settings, token, &format!("{name} {arguments}"));
+    let finish = |token: &ResumeToken| finish_line(settings, token, &format!("{name} {arguments}"));
     let mut clerk = clerk(settings)?;
-    match run(&mut clerk, ask, settings, finish)? {
+    match run(&mut clerk, request, settings, finish)? {
         Answer::Written(written) => Ok(written),
         _ => unreachable!("a write is answered by what it did"),
     }

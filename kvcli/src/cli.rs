@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use address::{Address, parse_member};
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-use clerk::Token;
+use clerk::ResumeToken;
 use tls_files::TlsArgs;
 use wire::limits::{TTL_MS_MAX, TTL_MS_MIN};
 use wire::{LeaseId, NewLease};
@@ -110,7 +110,7 @@ pub(crate) struct Global {
     pub(crate) tls: TlsArgs,
     /// Settle the write, or continue the load, that printed this token. The write takes effect at most once. Run the command exactly as printed.
     #[arg(long, value_name = "TOKEN")]
-    pub(crate) resume: Option<Token>,
+    pub(crate) resume: Option<ResumeToken>,
 }
 
 impl Global {

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use bench::{BenchArgs, BenchError, BenchOp};
 use clerk::overview::Row;
-use clerk::{Answer, Ask, ClerkError, Expect, Reading, Verdict, WriteOutcome, Written};
+use clerk::{Answer, ClerkError, Expect, Reading, Request, Verdict, WriteOutcome, Written};
 use text::words::quote;
 use wire::{MemberRole, Op};
 
@@ -155,9 +155,9 @@ fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
 
 fn get(key: OsString, stale: bool, settings: &Settings) -> Result<(), Failure> {
     let stored = stored_key(settings, &key)?;
-    let ask = if stale { Ask::GetStale { key: stored } } else { Ask::Get { key: stored } };
+    let request = if stale { Request::GetStale { key: stored } } else { Request::Get { key: stored } };
     let mut clerk = clerk(settings)?;
-    let (value, position) = match calls::run(&mut clerk, ask, settings, |_| String::new())? {
+    let (value, position) = match calls::run(&mut clerk, request, settings, |_| String::new())? {
         Answer::Value { value, position } => (value, position),
         Answer::StaleValue { value, position, age_ms } => {
             output::age(&mut io::stderr(), settings.mode, position, age_ms)?;
@@ -176,7 +176,8 @@ fn get(key: OsString, stale: bool, settings: &Settings) -> Result<(), Failure> {
 fn get_many(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failure> {
     let stored = keys.iter().map(|key| stored_key(settings, key)).collect::<Result<Vec<_>, _>>()?;
     let mut clerk = clerk(settings)?;
-    let Answer::Page { mut page, .. } = calls::run(&mut clerk, Ask::GetMany { keys: stored, stale }, settings, |_| String::new())? else {
+    let Answer::Page { mut page, .. } = calls::run(&mut clerk, Request::GetMany { keys: stored, stale }, settings, |_| String::new())?
+    else {
         unreachable!("a read of several keys is answered by a page")
     };
     if stale {
@@ -205,7 +206,7 @@ fn status(settings: &Settings) -> Result<(), Failure> {
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;
-    calls::run(&mut clerk, Ask::GetMany { keys: Vec::new(), stale: false }, settings, |_| String::new())?;
+    calls::run(&mut clerk, Request::GetMany { keys: Vec::new(), stale: false }, settings, |_| String::new())?;
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(plainly)?;

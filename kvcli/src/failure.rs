@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io;
 
-use clerk::{ClerkError, Reason, Token};
+use clerk::{ClerkError, Reason, ResumeToken};
 use nix::sys::signal::Signal;
 
 use crate::output::escape::escape;
@@ -56,7 +56,7 @@ pub(crate) enum Failure {
 /// How to continue a load safely while some of its writes may still take effect.
 #[derive(Debug)]
 pub(crate) struct Unsettled {
-    pub(crate) token: Box<Token>,
+    pub(crate) token: Box<ResumeToken>,
     pub(crate) line: String,
     /// The command needs the same standard input again.
     pub(crate) reads_stdin: bool,

@@ -248,7 +248,7 @@ exec "$REAL" "$@"
 }
 
 /// A demo on a pseudo-terminal.
-struct Typist {
+struct TerminalSession {
     child: Child,
     keyboard: std::fs::File,
     screen: Receiver<Vec<u8>>,
@@ -256,8 +256,8 @@ struct Typist {
     unseen: String,
 }
 
-impl Typist {
-    fn sit_down(place: &Place) -> Typist {
+impl TerminalSession {
+    fn sit_down(place: &Place) -> TerminalSession {
         let pty = nix::pty::openpty(None, None).unwrap();
         let terminal = || Stdio::from(pty.slave.try_clone().unwrap());
         let mut demo = place.demo();
@@ -275,7 +275,7 @@ impl Typist {
                 }
             }
         });
-        Typist { child, keyboard, screen, unseen: String::new() }
+        TerminalSession { child, keyboard, screen, unseen: String::new() }
     }
 
     fn types(&mut self, keys: &str) {
@@ -297,7 +297,7 @@ impl Typist {
 #[test]
 fn on_a_terminal_the_shell_kills_restarts_and_runs_commands() {
     let place = Place::new();
-    let mut typist = Typist::sit_down(&place);
+    let mut typist = TerminalSession::sit_down(&place);
     typist.sees("0 lost, 0 doubled");
     typist.sees("In a second terminal:\n  export KVCLI_ENDPOINTS=127.0.0.1:");
     typist.sees("kvcli> ");
@@ -350,7 +350,7 @@ fn on_a_terminal_the_shell_kills_restarts_and_runs_commands() {
 #[test]
 fn closing_the_terminal_ends_the_demo_and_restores_the_terminal() {
     let place = Place::new();
-    let mut typist = Typist::sit_down(&place);
+    let mut typist = TerminalSession::sit_down(&place);
     typist.sees("kvcli> ");
     typist.types("half a line");
     typist.sees("half a line");

@@ -105,7 +105,7 @@ pub(crate) struct Server {
     node: Node,
     network: Network,
     links: Links,
-    /// Their places are their tokens.
+    /// Indexed by mio token.
     listeners: Vec<Listener>,
     clients_max: usize,
     incoming_max: usize,

@@ -20,7 +20,7 @@
 //!     send(ready.appends); //               1. a leader's entries may travel while its own disk syncs (dissertation 10.2.1)
 //!     if let Some(save) = ready.save {
 //!         write_and_sync(&save); //         2. hard state and entries: one batch, one sync
-//!         raft.saved(save.token); //           an input like any other: own votes and entries count from here
+//!         raft.saved(save.id); //           an input like any other: own votes and entries count from here
 //!     }
 //!     let released = raft.take_released();
 //!     send(released.promises); //           3. votes and acknowledgements leave after the disk agrees
@@ -76,11 +76,11 @@ pub use limits::READS_MAX;
 pub use log::LogPositions;
 pub use membership::Membership;
 pub use membership_change::MembershipError;
-pub use message::{AppendOutcome, Message, ReadToken};
+pub use message::{AppendOutcome, Message, ReadTag};
 pub use pending_reads::{ReadError, ReadId};
 pub use progress::Progress;
 pub use raft::{Config, Raft, Recovered};
-pub use ready::{Ready, Released, Save, SaveToken};
+pub use ready::{Ready, Released, Save, SaveId};
 pub use replication::ProposeError;
 pub use role::{ElectionReason, RoleName};
 pub use terms::Terms;

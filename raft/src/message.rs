@@ -6,10 +6,10 @@ use core::fmt;
 use crate::entry::EntryMeta;
 use crate::types::{EntryId, Incarnation, Index, TERM_AND_INDEX_LIMIT, Term};
 
-/// Identifies a read round of a leader, or a request of a follower. It has the incarnation of the process: a reply to a token from before a restart
+/// Identifies a read round of a leader, or a request of a follower. It has the incarnation of the process: a reply to a tag from before a restart
 /// must not count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct ReadToken {
+pub struct ReadTag {
     /// The process that created it.
     pub incarnation: Incarnation,
     /// Counts up within that process.
@@ -88,14 +88,14 @@ pub enum Message {
         /// The leader's commit index. The receiver may lack some entries up to there, or have others in their place.
         leader_commit: Index,
         /// The newest read round, if one is running.
-        read_token: Option<ReadToken>,
+        read_tag: Option<ReadTag>,
     },
     /// Answers `Heartbeat`. It promises nothing, so it does not wait for the disk.
     HeartbeatReply {
         /// The sender's term.
         term: Term,
         /// As in the heartbeat.
-        read_token: Option<ReadToken>,
+        read_tag: Option<ReadTag>,
         /// The sender's disk is full, so it may not be able to save entries.
         disk_full: bool,
     },
@@ -104,14 +104,14 @@ pub enum Message {
         /// The follower's term.
         term: Term,
         /// Chosen by the follower, to recognise the reply.
-        token: ReadToken,
+        tag: ReadTag,
     },
     /// Answers `ReadIndex` after a read round has confirmed the leader.
     ReadIndexReply {
         /// The leader's term.
         term: Term,
         /// As in the request.
-        token: ReadToken,
+        tag: ReadTag,
         /// Everything that was committed when the request came. Apply up to here, then read.
         index: Index,
     },
@@ -227,23 +227,23 @@ impl fmt::Display for Message {
                 write!(f, "rejected {term} after {prev_log_index}, try {}", id(hint_index, hint_term))
             }
             Message::InstallSnapshot { term, last_included } => write!(f, "snapshot {term} of {last_included}"),
-            Message::Heartbeat { term, leader_commit, read_token } => {
+            Message::Heartbeat { term, leader_commit, read_tag } => {
                 write!(f, "heartbeat {term}, commit {leader_commit}")?;
-                read_token.map_or(Ok(()), |token| write!(f, ", {token}"))
+                read_tag.map_or(Ok(()), |tag| write!(f, ", {tag}"))
             }
-            Message::HeartbeatReply { term, read_token, disk_full } => {
+            Message::HeartbeatReply { term, read_tag, disk_full } => {
                 write!(f, "heard {term}")?;
-                read_token.map_or(Ok(()), |token| write!(f, ", {token}"))?;
+                read_tag.map_or(Ok(()), |tag| write!(f, ", {tag}"))?;
                 f.write_str(if *disk_full { ", disk full" } else { "" })
             }
-            Message::ReadIndex { term, token } => write!(f, "read index {term}? {token}"),
-            Message::ReadIndexReply { term, token, index } => write!(f, "read index {term} is {index}, {token}"),
+            Message::ReadIndex { term, tag } => write!(f, "read index {term}? {tag}"),
+            Message::ReadIndexReply { term, tag, index } => write!(f, "read index {term} is {index}, {tag}"),
             Message::TimeoutNow { term } => write!(f, "stand for election after {term}"),
         }
     }
 }
 
-impl fmt::Display for ReadToken {
+impl fmt::Display for ReadTag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "round {:x}.{}", self.incarnation.0, self.round)
     }

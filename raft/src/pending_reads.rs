@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use crate::limits::READS_MAX;
-use crate::message::ReadToken;
+use crate::message::ReadTag;
 use crate::types::{Index, NodeId};
 
 /// Identifies a read for the embedding.
@@ -25,7 +25,7 @@ pub enum ReadError {
 #[derive(Clone, Copy, Hash, Debug)]
 pub(crate) enum ReadOrigin {
     Here(ReadId),
-    Follower(NodeId, ReadToken),
+    Follower(NodeId, ReadTag),
 }
 
 /// A read round: one request to the voters.

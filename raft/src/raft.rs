@@ -10,7 +10,7 @@ use crate::membership::{Membership, Replaced};
 use crate::message::{Append, AppendOutcome, Message};
 use crate::pending_reads::ReadResults;
 use crate::progress::Progress;
-use crate::ready::{Ready, Released, Save, SaveToken, Saves};
+use crate::ready::{Ready, Released, Save, SaveId, Saves};
 use crate::role::{ElectionReason, Follower, Role, RoleName, Timer};
 use crate::types::{EntryId, HardState, Incarnation, Index, NodeId, Term};
 
@@ -180,10 +180,10 @@ impl Raft {
             }
             Message::InstallSnapshot { last_included, .. } => self.handle_install_snapshot(from, last_included),
             Message::AppendReply { outcome, .. } => self.handle_append_reply(from, outcome),
-            Message::Heartbeat { leader_commit, read_token, .. } => self.handle_heartbeat(from, leader_commit, read_token),
-            Message::HeartbeatReply { read_token, disk_full, .. } => self.handle_heartbeat_reply(from, read_token, disk_full),
-            Message::ReadIndex { token, .. } => self.handle_read_index(from, token),
-            Message::ReadIndexReply { token, index, .. } => self.handle_read_index_reply(from, token, index),
+            Message::Heartbeat { leader_commit, read_tag, .. } => self.handle_heartbeat(from, leader_commit, read_tag),
+            Message::HeartbeatReply { read_tag, disk_full, .. } => self.handle_heartbeat_reply(from, read_tag, disk_full),
+            Message::ReadIndex { tag, .. } => self.handle_read_index(from, tag),
+            Message::ReadIndexReply { tag, index, .. } => self.handle_read_index_reply(from, tag, index),
             Message::TimeoutNow { .. } => self.handle_timeout_now(from),
         }
     }
@@ -207,7 +207,7 @@ impl Raft {
                 self.promise(from, rejection);
             }
             Message::InstallSnapshot { last_included, .. } => self.promise(from, self.rejection(last_included)),
-            // Do not repeat the token: this reply confirms nothing.
+            // Do not repeat the tag: this reply confirms nothing.
             Message::Heartbeat { .. } => self.answer_heartbeat(from, None),
             _ => {}
         }
@@ -231,7 +231,7 @@ impl Raft {
         let question = self.ask_for_read_index();
         self.outbox.extend(question);
         let save = (self.is_dirty() && !self.saves.is_outstanding()).then(|| Save {
-            token: self.saves.issue(self.hard_state),
+            id: self.saves.issue(self.hard_state),
             hard_state: self.hard_state,
             commit_index: self.commit_index,
             entries: self.log.start_save(),
@@ -240,8 +240,8 @@ impl Raft {
     }
 
     /// This save is on disk. Now this node's own vote and entries count.
-    pub fn saved(&mut self, token: SaveToken) {
-        self.saves.finish(token);
+    pub fn saved(&mut self, id: SaveId) {
+        self.saves.finish(id);
         self.log.finish_save();
         self.check_floor();
         self.count_own_vote();

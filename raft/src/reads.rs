@@ -11,7 +11,7 @@
 use core::mem;
 
 use crate::limits::READS_MAX;
-use crate::message::{Message, ReadToken};
+use crate::message::{Message, ReadTag};
 use crate::pending_reads::{PendingRequest, ReadError, ReadId, ReadOrigin};
 use crate::raft::Raft;
 use crate::role::{Leader, Role};
@@ -36,22 +36,22 @@ impl Raft {
     }
 
     /// A follower requests an index. If too many reads are pending, the request is dropped, and the follower's timeout ends it.
-    pub(crate) fn handle_read_index(&mut self, from: NodeId, token: ReadToken) {
+    pub(crate) fn handle_read_index(&mut self, from: NodeId, tag: ReadTag) {
         if let Role::Leader(leader) = &mut self.role {
-            let _dropped_if_busy = leader.reads.push(ReadOrigin::Follower(from, token));
+            let _dropped_if_busy = leader.reads.push(ReadOrigin::Follower(from, tag));
         }
     }
 
     /// The leader has replied. Only replies to requests of this process and this leadership count.
-    pub(crate) fn handle_read_index_reply(&mut self, from: NodeId, token: ReadToken, index: Index) {
+    pub(crate) fn handle_read_index_reply(&mut self, from: NodeId, tag: ReadTag, index: Index) {
         let Role::Follower(follower) = &mut self.role else { return };
-        if token.incarnation != self.config.incarnation {
+        if tag.incarnation != self.config.incarnation {
             return self.coverage.mark("a follower gets a read reply for an earlier incarnation");
         }
         if follower.leader != Some(from) {
             return;
         }
-        if let Some(asked) = follower.reads.asked.remove(&token.round) {
+        if let Some(asked) = follower.reads.asked.remove(&tag.round) {
             follower.reads.count -= asked.reads.len();
             self.read_results.confirmed.extend(asked.reads.into_iter().map(|read| (read, index)));
         }
@@ -91,20 +91,20 @@ impl Raft {
             return None;
         }
         self.read_rounds += 1;
-        let token = ReadToken { incarnation: self.config.incarnation, round: self.read_rounds };
+        let tag = ReadTag { incarnation: self.config.incarnation, round: self.read_rounds };
         let asked = PendingRequest { reads: mem::take(&mut follower.reads.waiting), ticks: 0 };
-        follower.reads.asked.insert(token.round, asked);
-        Some((leader, Message::ReadIndex { term: self.hard_state.term, token }))
+        follower.reads.asked.insert(tag.round, asked);
+        Some((leader, Message::ReadIndex { term: self.hard_state.term, tag }))
     }
 
     /// A voter has answered a round. Replies of another process or with an unknown number are ignored.
-    pub(crate) fn acknowledge_round(&mut self, from: NodeId, token: ReadToken) {
+    pub(crate) fn acknowledge_round(&mut self, from: NodeId, tag: ReadTag) {
         let Role::Leader(leader) = &mut self.role else { return };
-        if token.incarnation != self.config.incarnation || self.read_rounds < token.round {
+        if tag.incarnation != self.config.incarnation || self.read_rounds < tag.round {
             return;
         }
         if let Some(progress) = leader.progress.get_mut(&from) {
-            progress.round_acked = progress.round_acked.max(token.round);
+            progress.round_acked = progress.round_acked.max(tag.round);
         }
     }
 
@@ -125,8 +125,8 @@ impl Raft {
             for origin in round.askers {
                 match origin {
                     ReadOrigin::Here(read) => self.read_results.confirmed.push((read, round.index)),
-                    ReadOrigin::Follower(follower, token) => {
-                        let reply = Message::ReadIndexReply { term: self.hard_state.term, token, index: round.index };
+                    ReadOrigin::Follower(follower, tag) => {
+                        let reply = Message::ReadIndexReply { term: self.hard_state.term, tag, index: round.index };
                         self.outbox.push((follower, reply));
                     }
                 }

@@ -14,7 +14,7 @@ use crate::types::{HardState, Index, NodeId, Term};
 
 /// Identifies a save. Saves are numbered from 1 and finish in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct SaveToken(pub u64);
+pub struct SaveId(pub u64);
 
 /// The first half of a turn.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -30,7 +30,7 @@ pub struct Ready {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Save {
     /// To be returned with [`Raft::saved`](crate::Raft::saved).
-    pub token: SaveToken,
+    pub id: SaveId,
     /// Term and vote.
     pub hard_state: HardState,
     /// The current commit index. With it a restarted node can apply entries before it hears a leader.
@@ -56,9 +56,9 @@ pub struct Released {
 #[derive(Clone, Debug)]
 pub(crate) struct Saves {
     /// The last save handed out.
-    issued: SaveToken,
+    issued: SaveId,
     /// The last finished save. If a save is running, it is the one before `issued`.
-    finished: SaveToken,
+    finished: SaveId,
     /// The hard state in the last save handed out.
     saving: HardState,
     /// The hard state on disk.
@@ -68,14 +68,14 @@ pub(crate) struct Saves {
 
 #[derive(Clone, Debug)]
 struct Promise {
-    relies_on: SaveToken,
+    relies_on: SaveId,
     to: NodeId,
     message: Message,
 }
 
 impl Saves {
     pub(crate) fn recovered(hard_state: HardState) -> Saves {
-        Saves { issued: SaveToken(0), finished: SaveToken(0), saving: hard_state, saved: hard_state, promises: Vec::new() }
+        Saves { issued: SaveId(0), finished: SaveId(0), saving: hard_state, saved: hard_state, promises: Vec::new() }
     }
 
     pub(crate) fn is_outstanding(&self) -> bool {
@@ -91,16 +91,16 @@ impl Saves {
         self.saving != hard_state
     }
 
-    pub(crate) fn issue(&mut self, hard_state: HardState) -> SaveToken {
+    pub(crate) fn issue(&mut self, hard_state: HardState) -> SaveId {
         assert!(!self.is_outstanding(), "save {:?} is still outstanding", self.issued);
         self.saving = hard_state;
-        self.issued = SaveToken(self.issued.0 + 1);
+        self.issued = SaveId(self.issued.0 + 1);
         self.issued
     }
 
-    pub(crate) fn finish(&mut self, token: SaveToken) {
-        assert!(self.is_outstanding() && token == self.issued, "save {token:?} finished, but {:?} was issued", self.issued);
-        self.finished = token;
+    pub(crate) fn finish(&mut self, id: SaveId) {
+        assert!(self.is_outstanding() && id == self.issued, "save {id:?} finished, but {:?} was issued", self.issued);
+        self.finished = id;
         self.saved = self.saving;
     }
 
@@ -109,7 +109,7 @@ impl Saves {
     /// While a disk is full, a save can take very long, and peers repeat their requests. So of the replies that wait for the same save, each peer
     /// gets only the newest of a kind, and only the acknowledgement that covers most.
     pub(crate) fn promise(&mut self, dirty: bool, to: NodeId, message: Message) {
-        let relies_on = if dirty { SaveToken(self.issued.0 + 1) } else { self.issued };
+        let relies_on = if dirty { SaveId(self.issued.0 + 1) } else { self.issued };
         let same = |promise: &&mut Promise| promise.relies_on == relies_on && promise.to == to && is_of_a_kind(&promise.message, &message);
         match self.promises.iter_mut().find(same) {
             Some(promise) if acknowledged(&promise.message) > acknowledged(&message) => {}
@@ -120,7 +120,7 @@ impl Saves {
 
     /// Queues a message that does not depend on any save.
     pub(crate) fn queue(&mut self, to: NodeId, message: Message) {
-        self.promises.push(Promise { relies_on: SaveToken(0), to, message });
+        self.promises.push(Promise { relies_on: SaveId(0), to, message });
     }
 
     /// A new term has begun. Unsent promises of older terms are useless, and some may become false: the new leader may overwrite an acknowledged

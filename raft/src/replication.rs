@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::entry::{ENTRY_HEADER_LEN, EntryKind, EntryMeta};
 use crate::limits::STALLED_ELECTION_TIMEOUTS;
 use crate::log::LogPositions;
-use crate::message::{Append, AppendOutcome, Message, ReadToken};
+use crate::message::{Append, AppendOutcome, Message, ReadTag};
 use crate::progress::{NextMessage, Progress, WindowMax};
 use crate::raft::{Config, Raft};
 use crate::role::{Leader, Role};
@@ -172,7 +172,7 @@ impl Raft {
         let is_new_round = self.start_read_round();
         let Role::Leader(leader) = &mut self.role else { return };
         let (term, commit_index) = (self.hard_state.term, self.commit_index);
-        let token = leader.reads.newest_round().map(|round| ReadToken { incarnation: self.config.incarnation, round });
+        let tag = leader.reads.newest_round().map(|round| ReadTag { incarnation: self.config.incarnation, round });
         for (peer, progress) in &mut leader.progress {
             let is_voter = self.membership.voters.contains(peer);
             let committed_there = commit_index.min(progress.match_index());
@@ -180,8 +180,8 @@ impl Raft {
             let has_new_commit = (leader.commit_update_due || is_new_round && is_voter) && progress.commit_sent < committed_there;
             progress.repeat_due |= leader.heartbeat_due;
             if leader.heartbeat_due || has_new_commit || (is_new_round && is_voter && leader.reads.asks(*peer)) {
-                let read_token = token.filter(|_| is_voter);
-                self.outbox.push((*peer, Message::Heartbeat { term, leader_commit: commit_index, read_token }));
+                let read_tag = tag.filter(|_| is_voter);
+                self.outbox.push((*peer, Message::Heartbeat { term, leader_commit: commit_index, read_tag }));
                 progress.commit_sent = progress.commit_sent.max(committed_there);
             }
             if progress.sending(self.log.last_index(), window_max(&self.config)) == NextMessage::Offer {
@@ -283,29 +283,29 @@ impl Raft {
         }
     }
 
-    pub(crate) fn handle_heartbeat(&mut self, from: NodeId, leader_commit: Index, read_token: Option<ReadToken>) {
+    pub(crate) fn handle_heartbeat(&mut self, from: NodeId, leader_commit: Index, read_tag: Option<ReadTag>) {
         if self.follow(from) {
             // Entries after that may differ from the leader's.
             self.commit_to(leader_commit.min(self.acknowledged_index));
-            self.answer_heartbeat(from, read_token);
+            self.answer_heartbeat(from, read_tag);
         }
     }
 
     /// Replies at once, even during a save. The reply only says that this node has not followed a newer leader. If a newer leader has committed
     /// anything, a majority has that on disk together with its term. So no majority can reply like this, even after a crash.
-    pub(crate) fn answer_heartbeat(&mut self, leader: NodeId, read_token: Option<ReadToken>) {
+    pub(crate) fn answer_heartbeat(&mut self, leader: NodeId, read_tag: Option<ReadTag>) {
         let (term, disk_full) = (self.hard_state.term, self.disk_full);
-        self.outbox.push((leader, Message::HeartbeatReply { term, read_token, disk_full }));
+        self.outbox.push((leader, Message::HeartbeatReply { term, read_tag, disk_full }));
     }
 
-    pub(crate) fn handle_heartbeat_reply(&mut self, from: NodeId, read_token: Option<ReadToken>, disk_full: bool) {
+    pub(crate) fn handle_heartbeat_reply(&mut self, from: NodeId, read_tag: Option<ReadTag>, disk_full: bool) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.last_heard = leader.now;
         progress.disk_full = disk_full;
         progress.answered_heartbeat();
-        if let Some(token) = read_token {
-            self.acknowledge_round(from, token);
+        if let Some(tag) = read_tag {
+            self.acknowledge_round(from, tag);
             self.confirm_reads();
         }
     }

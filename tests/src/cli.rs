@@ -11,7 +11,7 @@ use crate::wait::repeat;
 use crate::{process, programs};
 
 /// Exit code and output of a command.
-pub struct Ran {
+pub struct CommandOutput {
     line: String,
     /// The exit code; after a signal 128 plus its number, as in a shell.
     pub code: i32,
@@ -21,9 +21,9 @@ pub struct Ran {
     pub took: Duration,
 }
 
-impl Ran {
+impl CommandOutput {
     /// Runs a command to its end, with these bytes on stdin.
-    pub fn run(command: Command, stdin: &[u8]) -> Ran {
+    pub fn run(command: Command, stdin: &[u8]) -> CommandOutput {
         let mut command = command;
         let line = format!("{command:?}");
         command.stdin(if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -43,61 +43,61 @@ impl Ran {
         }
         let code = output.status.code().unwrap_or_else(|| 128 + output.status.signal().unwrap_or(0));
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        Ran { line, code, stdout: output.stdout, stderr, took: start.elapsed() }
+        CommandOutput { line, code, stdout: output.stdout, stderr, took: start.elapsed() }
     }
 
     /// `kvnode` with these arguments.
-    pub fn kvnode<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Ran {
+    pub fn kvnode<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> CommandOutput {
         let mut command = programs::command(programs::kvnode());
         command.args(args);
-        Ran::run(command, b"")
+        CommandOutput::run(command, b"")
     }
 
     /// `kvcli` with these arguments.
-    pub fn kvcli<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Ran {
-        Ran::run(kvcli_command(args), b"")
+    pub fn kvcli<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> CommandOutput {
+        CommandOutput::run(kvcli_command(args), b"")
     }
 
     /// Repeats a command until it ends with this code and prints all of these words. For commands with a short timeout that must expire: on a
     /// machine that stalls it may expire too early. The command then ends with one of the codes in `early`, and is repeated. Any other code is a
     /// failure.
     #[track_caller]
-    pub fn until(code: i32, words: &[&str], early: &[i32], run: impl Fn() -> Ran) -> Ran {
+    pub fn until(code: i32, words: &[&str], early: &[i32], run: impl Fn() -> CommandOutput) -> CommandOutput {
         repeat(&format!("it ends with {code} and says {words:?}"), || {
             let ran = run();
             assert!(ran.code == code || early.contains(&ran.code), "expected exit code {code}, or {early:?} for a while\n{ran}");
-            if ran.code == code && words.iter().all(|word| ran.says(word)) { Ok(ran) } else { Err(ran) }
+            if ran.code == code && words.iter().all(|word| ran.contains(word)) { Ok(ran) } else { Err(ran) }
         })
     }
 
-    fn says(&self, word: &str) -> bool {
+    fn contains(&self, word: &str) -> bool {
         self.stderr.to_lowercase().contains(&word.to_lowercase())
     }
 
     /// Panics unless it ended with this code.
     #[track_caller]
-    pub fn expect_code(self, code: i32) -> Ran {
+    pub fn expect_code(self, code: i32) -> CommandOutput {
         self.expect_one_of(&[code])
     }
 
     /// Panics unless it ended with one of these codes.
     #[track_caller]
-    pub fn expect_one_of(self, codes: &[i32]) -> Ran {
+    pub fn expect_one_of(self, codes: &[i32]) -> CommandOutput {
         assert!(codes.contains(&self.code), "expected exit code {codes:?}\n{self}");
         self
     }
 
     /// Panics unless stderr holds all of these words, in any order, whatever their case.
     #[track_caller]
-    pub fn expect_says(self, words: &[&str]) -> Ran {
+    pub fn expect_output(self, words: &[&str]) -> CommandOutput {
         for word in words {
-            assert!(self.says(word), "expected the error to say {word:?}\n{self}");
+            assert!(self.contains(word), "expected the error to say {word:?}\n{self}");
         }
         self
     }
 }
 
-impl fmt::Display for Ran {
+impl fmt::Display for CommandOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = &self.stdout[..self.stdout.len().min(2000)];
         writeln!(f, "$ {}\nended with {} after {:?}", self.line, self.code, self.took)?;
@@ -105,7 +105,7 @@ impl fmt::Display for Ran {
     }
 }
 
-impl fmt::Debug for Ran {
+impl fmt::Debug for CommandOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }

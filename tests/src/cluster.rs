@@ -11,7 +11,7 @@ use launcher::{Node, ProcessState, free_addresses, spawn};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use crate::cli::{Ran, kvcli_command};
+use crate::cli::{CommandOutput, kvcli_command};
 use crate::max_log::MaxLog;
 use crate::status::Status;
 use crate::wait::{WAIT_MAX, let_pass, wait_for, wait_until};
@@ -93,8 +93,8 @@ impl Cluster {
     }
 
     /// Runs `kvnode init` for one node.
-    pub fn init(&self, number: usize) -> Ran {
-        Ran::run(self.nodes[number].init_command(&self.members), b"")
+    pub fn init(&self, number: usize) -> CommandOutput {
+        CommandOutput::run(self.nodes[number].init_command(&self.members), b"")
     }
 
     /// The command `kvnode run` for one node.
@@ -251,18 +251,18 @@ impl Cluster {
     }
 
     /// Runs `kvcli` against all nodes.
-    pub fn kvcli<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Ran {
-        Ran::run(self.kvcli_command(&self.endpoints(), args), b"")
+    pub fn kvcli<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> CommandOutput {
+        CommandOutput::run(self.kvcli_command(&self.endpoints(), args), b"")
     }
 
     /// Runs `kvcli` with only these nodes as endpoints.
-    pub fn kvcli_at<A: AsRef<OsStr>>(&self, numbers: impl IntoIterator<Item = usize>, args: impl IntoIterator<Item = A>) -> Ran {
-        Ran::run(self.kvcli_command(&self.endpoints_of(numbers), args), b"")
+    pub fn kvcli_at<A: AsRef<OsStr>>(&self, numbers: impl IntoIterator<Item = usize>, args: impl IntoIterator<Item = A>) -> CommandOutput {
+        CommandOutput::run(self.kvcli_command(&self.endpoints_of(numbers), args), b"")
     }
 
     /// Runs `kvcli` with these bytes on stdin.
-    pub fn kvcli_reading<A: AsRef<OsStr>>(&self, stdin: &[u8], args: impl IntoIterator<Item = A>) -> Ran {
-        Ran::run(self.kvcli_command(&self.endpoints(), args), stdin)
+    pub fn kvcli_reading<A: AsRef<OsStr>>(&self, stdin: &[u8], args: impl IntoIterator<Item = A>) -> CommandOutput {
+        CommandOutput::run(self.kvcli_command(&self.endpoints(), args), stdin)
     }
 
     pub fn kvcli_command<A: AsRef<OsStr>>(&self, endpoints: &str, args: impl IntoIterator<Item = A>) -> Command {

@@ -11,7 +11,7 @@ use crate::process::memory_kib;
 use crate::raw::Raw;
 
 /// Idle clients, connected to one node.
-pub struct Crowd {
+pub struct IdleClients {
     clients: Vec<Raw>,
     /// The node's resident memory before they connected.
     pub resident_before_kib: u64,
@@ -19,15 +19,15 @@ pub struct Crowd {
     pub grown_kib: u64,
 }
 
-impl Crowd {
+impl IdleClients {
     /// Connects so many clients to this node.
-    pub fn at(cluster: &Cluster, node: usize, count: usize) -> Crowd {
+    pub fn at(cluster: &Cluster, node: usize, count: usize) -> IdleClients {
         allow_connections(count);
         cluster.kvcli(["put", "crowd", "v"]).expect_code(0);
         let resident = || memory_kib(cluster.pid(node), "VmRSS:");
         let before = resident();
         let clients = (0..count).map(|_| Raw::client(&cluster.nodes[node].client_addr).0).collect();
-        Crowd { clients, resident_before_kib: before, grown_kib: resident().saturating_sub(before) }
+        IdleClients { clients, resident_before_kib: before, grown_kib: resident().saturating_sub(before) }
     }
 
     /// All clients send a read at the same time, and each must get a reply.

@@ -34,7 +34,7 @@ pub mod values; // long values
 pub mod versions; // conditional puts on one key, and whether they are linearizable
 pub mod wait; // conditions
 
-pub use cli::Ran;
+pub use cli::CommandOutput;
 pub use cluster::Cluster;
 pub use host;
 pub use launcher::{Node, ProcessState};

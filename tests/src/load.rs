@@ -15,7 +15,7 @@ const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The result of one append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum Outcome {
     /// The value must contain it once.
     Done,
     /// The value must never contain it.
@@ -33,14 +33,14 @@ pub fn token(client: usize, count: usize) -> String {
 #[derive(Clone, Debug, Default)]
 pub struct Account {
     /// By client: the results of appends 0, 1, 2...
-    pub told: BTreeMap<usize, Vec<Told>>,
+    pub told: BTreeMap<usize, Vec<Outcome>>,
     /// The duration of the slowest append.
     pub longest: Duration,
 }
 
 impl Account {
     /// The number of appends with this result.
-    pub fn count(&self, what: Told) -> usize {
+    pub fn count(&self, what: Outcome) -> usize {
         self.told.values().flatten().filter(|told| **told == what).count()
     }
 
@@ -53,7 +53,7 @@ impl Account {
     #[track_caller]
     fn check_all_with(&self, mut reader: Client) {
         for client in self.told.keys() {
-            self.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key is there"));
+            self.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"));
         }
     }
 
@@ -76,12 +76,12 @@ impl Account {
             let here = places.remove(&count).unwrap_or_default();
             let token = token(client, count);
             match told {
-                Told::Done => assert_eq!(here.len(), 1, "{token:?} was acknowledged and is there {} times", here.len()),
-                Told::NotDone => assert!(here.is_empty(), "{token:?} was reported as not done and is there {} times", here.len()),
-                Told::Unknown => assert!(here.len() <= 1, "{token:?} had an unknown outcome and is there {} times", here.len()),
+                Outcome::Done => assert_eq!(here.len(), 1, "{token:?} was acknowledged and is there {} times", here.len()),
+                Outcome::NotDone => assert!(here.is_empty(), "{token:?} was reported as not done and is there {} times", here.len()),
+                Outcome::Unknown => assert!(here.len() <= 1, "{token:?} had an unknown outcome and is there {} times", here.len()),
             }
             // An append of unknown outcome may take effect late; acknowledged ones happened one after the other.
-            if *told == Told::Done {
+            if *told == Outcome::Done {
                 assert!(last_place < Some(here[0]), "{token:?} stands before an append that was acknowledged earlier");
                 last_place = Some(here[0]);
             }
@@ -94,7 +94,7 @@ impl Account {
 pub struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicUsize>,
-    clients: Vec<JoinHandle<(Vec<Told>, Duration)>>,
+    clients: Vec<JoinHandle<(Vec<Outcome>, Duration)>>,
     options: Options,
 }
 
@@ -141,7 +141,11 @@ impl Load {
         self.wait_progress(2 * self.clients.len());
         let reader = Client::with_options(endpoints, self.options.clone());
         let account = self.stop();
-        assert_eq!([Told::NotDone, Told::Unknown].map(|told| account.count(told)), [0, 0], "appends not done, and of unknown outcome");
+        assert_eq!(
+            [Outcome::NotDone, Outcome::Unknown].map(|told| account.count(told)),
+            [0, 0],
+            "appends not done, and of unknown outcome"
+        );
         account.check_all_with(reader);
         crate::host::report(format!("the longest append took {} ms", account.longest.as_millis()));
     }
@@ -159,17 +163,17 @@ impl Load {
     }
 }
 
-fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk: Client, pause: Duration) -> (Vec<Told>, Duration) {
+fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk: Client, pause: Duration) -> (Vec<Outcome>, Duration) {
     let (mut told, mut longest) = (Vec::new(), Duration::ZERO);
     while !stop.load(Ordering::Relaxed) {
         let start = Instant::now();
         told.push(match clerk.append(&Load::key(client), &token(client, told.len())) {
             Ok(_) => {
                 done.fetch_add(1, Ordering::Relaxed);
-                Told::Done
+                Outcome::Done
             }
-            Err(Failed::NotDone(_)) => Told::NotDone,
-            Err(Failed::Unknown(_)) => Told::Unknown,
+            Err(Failed::NotDone(_)) => Outcome::NotDone,
+            Err(Failed::Unknown(_)) => Outcome::Unknown,
         });
         longest = longest.max(start.elapsed());
         crate::wait::let_pass(pause);
@@ -181,17 +185,17 @@ fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk:
 mod tests {
     use super::*;
 
-    fn account(told: &[Told]) -> Account {
+    fn account(told: &[Outcome]) -> Account {
         Account { told: [(3, told.to_vec())].into(), longest: Duration::ZERO }
     }
 
-    fn accepts(told: &[Told], value: &str) -> bool {
+    fn accepts(told: &[Outcome], value: &str) -> bool {
         std::panic::catch_unwind(|| account(told).check(3, value.as_bytes())).is_ok()
     }
 
     #[test]
     fn the_account_detects_lost_duplicated_refused_invented_and_reordered_appends() {
-        let told = [Told::Done, Told::Unknown, Told::Done, Told::NotDone];
+        let told = [Outcome::Done, Outcome::Unknown, Outcome::Done, Outcome::NotDone];
         assert!(accepts(&told, "x 3 0 yx 3 2 y"));
         assert!(accepts(&told, "x 3 0 yx 7 0 yx 3 1 yx 3 2 y"));
         assert!(accepts(&told, "x 3 0 yx 3 2 yx 3 1 y"), "an unknown one may land late");

@@ -10,7 +10,7 @@ use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{FrameBuffer, Kind, Reply};
 
 use crate::wait::{WAIT_MAX, wait_until};
-use crate::{Cluster, Ran, place, raw};
+use crate::{Cluster, CommandOutput, place, raw};
 
 /// One proxy for every node of a cluster. The nodes announce the proxies' addresses as their own, so clients never learn the real ones.
 pub struct Proxies {
@@ -53,9 +53,9 @@ impl Proxies {
 
     /// Runs a write whose reply is lost, so that it ends unknown. If a stalled machine did not even send it in time, it was not done, and is
     /// repeated.
-    pub fn unheard(&self, write: impl Fn() -> Ran) -> Ran {
+    pub fn unheard(&self, write: impl Fn() -> CommandOutput) -> CommandOutput {
         self.lose_replies(true);
-        let ran = Ran::until(4, &[], &[3], write);
+        let ran = CommandOutput::until(4, &[], &[3], write);
         self.lose_replies(false);
         ran
     }

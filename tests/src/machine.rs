@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cli::LONG_TIMEOUT;
 use crate::wait::{WAIT_MAX, wait_for, wait_until};
-use crate::{Ran, process, programs};
+use crate::{CommandOutput, process, programs};
 
 /// Namespaces in which systemd is the first process. Installed files are visible only inside, and are removed with this value.
 pub struct Machine {
@@ -78,7 +78,7 @@ impl Machine {
     }
 
     /// The same with any exit code.
-    pub fn try_run(&self, script: &str) -> Result<Ran, String> {
+    pub fn try_run(&self, script: &str) -> Result<CommandOutput, String> {
         let pid = self.first_process()?.to_string();
         let mut command = programs::command("nsenter");
         command.args(["--target", &pid, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root"]);
@@ -89,7 +89,7 @@ impl Machine {
             ("KVCLI_TLS", "/srv/certs/client-admin.pem"),
             ("TMPDIR", "/tmp"),
         ]);
-        Ok(Ran::run(command, b""))
+        Ok(CommandOutput::run(command, b""))
     }
 
     /// A numeric property of a systemd unit.

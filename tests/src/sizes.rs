@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::cli::{Ran, kvcli_command};
+use crate::cli::{CommandOutput, kvcli_command};
 use crate::wait::let_pass;
 use crate::{Cluster, MaxLog, Status, host};
 
@@ -58,7 +58,8 @@ impl Sampler {
             move || {
                 let mut sizes = Sizes::default();
                 while !stop.load(Ordering::Relaxed) {
-                    let ran = Ran::run(kvcli_command(["--endpoints", &endpoints, "--timeout", "300ms", "-o", "json", "status"]), b"");
+                    let ran =
+                        CommandOutput::run(kvcli_command(["--endpoints", &endpoints, "--timeout", "300ms", "-o", "json", "status"]), b"");
                     if let Ok(status) = serde_json::from_slice(&ran.stdout) {
                         sizes.look(&Status(status));
                     }

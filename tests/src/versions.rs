@@ -15,12 +15,12 @@ pub struct Call {
     pub began: Instant,
     /// The time just after the reply.
     pub ended: Instant,
-    pub saw: Saw,
+    pub saw: CallResult,
 }
 
 /// The result of a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Saw {
+pub enum CallResult {
     /// The put took effect and created this version. The values of all puts are different.
     Put { version: u64, value: String },
     /// The put was refused.
@@ -38,8 +38,8 @@ impl Call {
     /// Its position in the order of all calls; calls that only saw the same version may be in any order.
     fn place(&self) -> u64 {
         match &self.saw {
-            Saw::Put { version, .. } => 2 * version,
-            Saw::Refused { found: version, .. } | Saw::Read { version, .. } => 2 * version + 1,
+            CallResult::Put { version, .. } => 2 * version,
+            CallResult::Refused { found: version, .. } | CallResult::Read { version, .. } => 2 * version + 1,
         }
     }
 }
@@ -50,7 +50,7 @@ impl Call {
 pub fn check(calls: &[Call]) -> u64 {
     let mut puts = BTreeMap::new();
     for call in calls {
-        if let Saw::Put { version, value } = &call.saw
+        if let CallResult::Put { version, value } = &call.saw
             && let Some(other) = puts.insert(*version, value)
         {
             panic!("version {version} was made twice: by {other:?} and by {value:?}");
@@ -62,12 +62,12 @@ pub fn check(calls: &[Call]) -> u64 {
     }
     for call in calls {
         match &call.saw {
-            Saw::Put { .. } => {}
-            Saw::Refused { expected, found } => {
+            CallResult::Put { .. } => {}
+            CallResult::Refused { expected, found } => {
                 assert!(found != expected && *found <= last, "refused without a reason, the last version is {last}: {call:?}");
             }
-            Saw::Read { version: 0, value } => assert_eq!(*value, None, "{call:?}"),
-            Saw::Read { version, value } => {
+            CallResult::Read { version: 0, value } => assert_eq!(*value, None, "{call:?}"),
+            CallResult::Read { version, value } => {
                 assert_eq!(puts.get(version).copied(), value.as_ref(), "not what was put as version {version}: {call:?}");
             }
         }
@@ -94,16 +94,16 @@ mod tests {
 
     use super::*;
 
-    fn put(version: u64, value: &str) -> Saw {
-        Saw::Put { version, value: value.into() }
+    fn put(version: u64, value: &str) -> CallResult {
+        CallResult::Put { version, value: value.into() }
     }
 
-    fn read(version: u64, value: Option<&str>) -> Saw {
-        Saw::Read { version, value: value.map(Into::into) }
+    fn read(version: u64, value: Option<&str>) -> CallResult {
+        CallResult::Read { version, value: value.map(Into::into) }
     }
 
     /// Checks calls, given with the milliseconds in which they began and ended.
-    fn accepts(calls: &[(u64, u64, Saw)]) -> bool {
+    fn accepts(calls: &[(u64, u64, CallResult)]) -> bool {
         let zero = Instant::now();
         let at = |ms| zero + Duration::from_millis(ms);
         let calls: Vec<Call> =
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn the_version_check_detects_lost_duplicated_invented_stale_and_wrongly_refused_writes() {
-        let refused = |expected, found| Saw::Refused { expected, found };
+        let refused = |expected, found| CallResult::Refused { expected, found };
         assert!(accepts(&[(0, 1, read(0, None)), (2, 3, put(1, "a")), (4, 5, read(1, Some("a"))), (6, 7, refused(0, 1))]));
         assert!(accepts(&[(0, 9, put(1, "a")), (1, 2, read(1, Some("a"))), (3, 8, put(2, "b"))]), "seen before its client hears of it");
         assert!(accepts(&[(0, 9, put(2, "b")), (0, 9, put(1, "a")), (0, 9, read(0, None))]), "calls at the same time have any order");

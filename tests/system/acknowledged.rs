@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tests::client::Client;
-use tests::load::{Account, Load, Told};
+use tests::load::{Account, Load, Outcome};
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host};
 
@@ -15,14 +15,14 @@ const PROGRESS: usize = 40;
 fn check(cluster: &Cluster, account: &Account) {
     let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
     for client in 0..CLIENTS {
-        let value = reader.get(&Load::key(client)).expect("a read").expect("the key is there");
+        let value = reader.get(&Load::key(client)).expect("a read").expect("the key exists");
         account.check(client, &value);
     }
     host::report(format!(
         "{} acknowledged, {} not done, {} unknown; the longest took {} ms",
-        account.count(Told::Done),
-        account.count(Told::NotDone),
-        account.count(Told::Unknown),
+        account.count(Outcome::Done),
+        account.count(Outcome::NotDone),
+        account.count(Outcome::Unknown),
         account.longest.as_millis()
     ));
     cluster.wait_equal();

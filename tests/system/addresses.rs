@@ -1,7 +1,7 @@
 //! Addresses with the name of an interface, addresses that are configured only after the start of the node, and addresses that have all changed.
 
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, Ran, host, place, programs};
+use tests::{Cluster, CommandOutput, host, place, programs};
 
 /// Runs in its own network namespace, which ends with the shell.
 const SCRIPT: &str = r#"
@@ -23,7 +23,7 @@ fn a_node_waits_for_its_address_which_may_contain_an_interface() {
     let mut command = programs::command("unshare");
     command.args(["--map-root-user", "--net", "--pid", "--fork", "--kill-child", "sh", "-ec", SCRIPT]);
     command.arg(programs::kvnode()).arg(programs::kvcli()).arg(dir.path()).env("KVNODE_INSECURE", "true");
-    assert!(Ran::run(command, b"").expect_code(0).stdout.ends_with(b"Turin"));
+    assert!(CommandOutput::run(command, b"").expect_code(0).stdout.ends_with(b"Turin"));
 }
 
 #[test]

@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::PathBuf;
 
-use clerk::Token;
+use clerk::ResumeToken;
 use serde_json::{Value, json};
 use tests::client::Client;
 use tests::disk::SmallDisk;
 use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, host, wait_until};
+use tests::{Cluster, CommandOutput, host, wait_until};
 
 use crate::resumed::{finish_line, paste};
 
@@ -109,9 +109,9 @@ fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
     cluster.wait_healthy();
-    let ran = proxies.unheard(|| Ran::kvcli(["--endpoints", &proxies.endpoints, "append", "k", "once,", "--timeout", "1s"]));
+    let ran = proxies.unheard(|| CommandOutput::kvcli(["--endpoints", &proxies.endpoints, "append", "k", "once,", "--timeout", "1s"]));
     let line = finish_line(&ran);
-    let token: Token = line.split(' ').nth(2).and_then(|token| token.parse().ok()).unwrap_or_else(|| panic!("no token: {line}"));
+    let token: ResumeToken = line.split(' ').nth(2).and_then(|token| token.parse().ok()).unwrap_or_else(|| panic!("no token: {line}"));
     let is_it = |line: &&Value| line["session"] == format!("{:032x}", token.session.0) && line["seq"] == token.seq;
     wait_until("all have applied it", WAIT_MAX, || (0..3).all(|number| lines(&cluster, number).iter().any(|line| is_it(&line))));
     paste(&line).expect_code(0);

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use raft::{EntryId, Index, Message, Term};
-use tests::cli::Ran;
+use tests::cli::CommandOutput;
 use tests::cluster::CALM_TICKS;
 use tests::wait::{WAIT_MAX, repeat};
 use tests::{Cluster, place, process, raw};
@@ -19,11 +19,11 @@ struct Attack {
     name: &'static str,
     address: String,
     bytes: Vec<u8>,
-    aim: Aim,
+    aim: Target,
 }
 
 #[derive(Clone, Copy)]
-enum Aim {
+enum Target {
     /// The node does what it is asked.
     Answer,
     /// The leader steps down, for this term or a higher one.
@@ -45,14 +45,14 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     let raft = |name, message| {
         let mut bytes = greeting.clone();
         wire::encode_raft(&message, &[], &mut bytes);
-        to_peer(name, bytes, Aim::Term(term))
+        to_peer(name, bytes, Target::Term(term))
     };
     let client = |name, token: Option<&str>, request: Request<'_>| {
         let mut bytes = Vec::new();
         let token = token.map(|token| AccessToken(token.to_owned()));
         wire::encode_hello(&Hello::Client { cluster_id: Some(raw::identity(node).cluster_id), token }, &mut bytes);
         wire::encode_request(1, &request, &mut bytes);
-        Attack { name, address: node.client_addr.clone(), bytes, aim: Aim::Answer }
+        Attack { name, address: node.client_addr.clone(), bytes, aim: Target::Answer }
     };
     let write = |name, session, op| {
         let mut command = Vec::new();
@@ -63,7 +63,7 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     let http = |name, method, body: &str| {
         let address = cluster.http_addr(leader);
         let head = format!("{method} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}", body.len());
-        Attack { name, address, bytes: format!("{head}\r\n\r\n{body}").into(), aim: Aim::Answer }
+        Attack { name, address, bytes: format!("{head}\r\n\r\n{body}").into(), aim: Target::Answer }
     };
     let mut join = Vec::new();
     wire::encode_hello(&Hello::Join { name: "n4".to_owned() }, &mut join);
@@ -71,8 +71,8 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     let n4 = MemberChange::Add { name: "n4".to_owned(), peer_addr: "127.0.0.1:9".to_owned(), learner: true };
     let all_keys = Scan { stale: true, keys_only: false, from: b"", to: None, limit: None };
     [
-        to_peer("greeting as a member", greeting.clone(), Aim::Answer),
-        raft("heartbeat of a huge term", Message::Heartbeat { term: Term(term.0 + (1 << 31)), leader_commit: Index(0), read_token: None }),
+        to_peer("greeting as a member", greeting.clone(), Target::Answer),
+        raft("heartbeat of a huge term", Message::Heartbeat { term: Term(term.0 + (1 << 31)), leader_commit: Index(0), read_tag: None }),
         raft("vote request", Message::RequestVote { term, last_log_index: far.index, last_log_term: term, transfer: true }),
         raft(
             "append of a new leader",
@@ -85,14 +85,14 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
         write("write of a key", 1, Op::Put { key: b"secret", value: b"of an outsider" }),
         write("new user", 2, Op::User(UserOp::Add { name: "outsider" })),
         client("new member", None, Request::ChangeMembers { tried_after: None, change: n4 }),
-        to_peer("request to join as that member", join, Aim::Answer),
+        to_peer("request to join as that member", join, Target::Answer),
         client("transfer of leadership", None, Request::TransferLeader { to: None }),
         http("scan over HTTP", "GET /kv/?prefix=", ""),
         http("write over HTTP", "PUT /kv/secret", "of an outsider"),
-        to_peer("frame of 2 GiB", vec![0xff, 0xff, 0xff, 0x7f, 1, 2, 3, 4, 1], Aim::Harm),
-        to_peer("bytes that are no frame", vec![0; 5000], Aim::Harm),
-        to_peer("half a handshake, left open", client_hello[..client_hello.len() / 2].to_owned(), Aim::Harm),
-        to_peer("recorded handshake, repeated", client_hello.to_owned(), Aim::Harm),
+        to_peer("frame of 2 GiB", vec![0xff, 0xff, 0xff, 0x7f, 1, 2, 3, 4, 1], Target::Harm),
+        to_peer("bytes that are no frame", vec![0; 5000], Target::Harm),
+        to_peer("half a handshake, left open", client_hello[..client_hello.len() / 2].to_owned(), Target::Harm),
+        to_peer("recorded handshake, repeated", client_hello.to_owned(), Target::Harm),
         client("guessed token", Some("guess"), Request::Get { key: b"secret" }),
     ]
 }
@@ -122,10 +122,10 @@ fn wait_for_outcome(cluster: &Cluster, attack: &Attack, socket: &mut Socket<TcpS
             (Ok(0), _) => Some(false),
             (Ok(count), aim) => {
                 answer.extend_from_slice(&bytes[..count]);
-                if let Aim::Answer = aim { is_obeyed(&answer) } else { None }
+                if let Target::Answer = aim { is_obeyed(&answer) } else { None }
             }
             (Err(error), aim) if [ErrorKind::WouldBlock, ErrorKind::TimedOut, ErrorKind::Interrupted].contains(&error.kind()) => {
-                matches!(aim, Aim::Term(term) if term.0 <= cluster.status().term()).then_some(true)
+                matches!(aim, Target::Term(term) if term.0 <= cluster.status().term()).then_some(true)
             }
             (Err(_), _) => Some(false),
         };
@@ -189,7 +189,8 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
     let member = cluster.follower();
     let other_ca = cluster.path().join("other");
     for args in [&["init"][..], &["node", &cluster.nodes[member].name]] {
-        Ran::kvnode(["certs"].iter().chain(args).map(AsRef::as_ref).chain(["--certs-dir".as_ref(), other_ca.as_os_str()])).expect_code(0);
+        CommandOutput::kvnode(["certs"].iter().chain(args).map(AsRef::as_ref).chain(["--certs-dir".as_ref(), other_ca.as_os_str()]))
+            .expect_code(0);
     }
     let ca = secure.certs.join("ca.crt");
     let load = |dir: &std::path::Path, name: &str| {
@@ -211,7 +212,7 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
     for attack in attacks(cluster, member, &client_hello) {
         let is_for_peers = attack.address == cluster.nodes[cluster.leader()].peer_addr;
         let ways = if is_for_peers { &ways[..] } else { &ways[..3] };
-        let connections = if let Aim::Harm = attack.aim { 150 } else { 12 }; // the port for nodes accepts 128
+        let connections = if let Target::Harm = attack.aim { 150 } else { 12 }; // the port for nodes accepts 128
         assert!(!succeeds(cluster, &attack, ways, connections), "{} succeeds", attack.name);
         assert_eq!(state(), state_before, "{} has changed something", attack.name);
         let grown = memory().iter().zip(memory_before).all(|(now, before)| *now < before + (32 << 10));

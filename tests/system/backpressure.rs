@@ -26,8 +26,8 @@ fn resident_mib(cluster: &Cluster) -> u64 {
 fn node_with_values() -> Cluster {
     let cluster = Cluster::start(1);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
-    client.put("large", vec![b'v'; MIB]).expect("there is room");
-    client.put("small", "v").expect("there is room");
+    client.put("large", vec![b'v'; MIB]).expect("enough space");
+    client.put("small", "v").expect("enough space");
     cluster
 }
 
@@ -99,7 +99,7 @@ fn unfinished_requests_hold_limited_memory_for_a_limited_time() {
     unfinished.iter_mut().for_each(|raw| raw.send(part));
     // Complete requests are served at the same time, even large ones.
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
-    client.put("large", vec![b'w'; MIB]).expect("it is whole");
+    client.put("large", vec![b'w'; MIB]).expect("undamaged data");
     let grown = peak_mib(&cluster) - before;
     host::report(format!("200 clients in the middle of a request of 3 MiB: {grown} MiB more at the peak"));
     assert!(grown < 384, "{grown} MiB more for 200 unfinished requests");
@@ -118,7 +118,7 @@ fn waiting_scans_of_disconnected_clients_are_not_opened() {
     let leader = cluster.leader();
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for key in ["a", "b", "c"] {
-        client.put(key, vec![b'v'; 200_000]).expect("there is room");
+        client.put(key, vec![b'v'; 200_000]).expect("enough space");
     }
     let others = || (0..3).filter(move |number| *number != leader);
     others().for_each(|number| cluster.pause(number));

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use tests::cli::LONG_TIMEOUT;
 use tests::dumps::Dumps;
 use tests::raw::Raw;
-use tests::{Cluster, Ran, place, programs};
+use tests::{Cluster, CommandOutput, place, programs};
 use wire::{CallId, Op, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
 
-fn restore(file: &Path, dir: &Path, member: &str) -> Ran {
+fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
     let [file, dir] = [file, dir].map(|path| path.display().to_string());
-    Ran::kvnode(["restore", "--backup", &file, "--data-dir", &dir, "--new-cluster", member])
+    CommandOutput::kvnode(["restore", "--backup", &file, "--data-dir", &dir, "--new-cluster", member])
 }
 
 fn backup(cluster: &Cluster, name: &str) -> PathBuf {
@@ -82,7 +82,7 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     assert!(!new.kvcli(["lease", "list"]).expect_code(0).stdout.is_empty());
     // It does not wait for the machines that were lost.
     let endpoints = format!("{},{}", place::loopback(), new.endpoints());
-    Ran::run(new.kvcli_command(&endpoints, ["watch", "--since", &last.to_string(), "--timeout", "1h"]), b"").expect_code(7);
+    CommandOutput::run(new.kvcli_command(&endpoints, ["watch", "--since", &last.to_string(), "--timeout", "1h"]), b"").expect_code(7);
     new.kvcli_reading(format!("check a unchanged-since {last}\nput a 4\n").as_bytes(), ["txn"]).expect_code(1);
 
     // This client would have connected to the new cluster without noticing. Its old call does not run.
@@ -116,7 +116,7 @@ fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
     for (bytes, why) in [(&good[..good.len() - 1], "truncated at offset"), (&changed, "damaged at offset 64"), (b"k\tv\n", "not a backup")]
     {
         std::fs::write(&wrong, bytes).expect("a file");
-        restore(&wrong, &empty, member).expect_code(65).expect_says(&["wrong cannot be restored", why]);
+        restore(&wrong, &empty, member).expect_code(65).expect_output(&["wrong cannot be restored", why]);
     }
     restore(&cluster.path().join("missing"), &empty, member).expect_code(74);
     assert!(!empty.exists());
@@ -125,19 +125,19 @@ fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
     let mut limited = programs::command("bash");
     let script = "trap '' XFSZ; ulimit -f 8; exec \"$0\" restore --backup \"$1\" --data-dir \"$2\" --new-cluster \"$3\"";
     limited.args(["-c", script]).arg(programs::kvnode()).args([&file, &empty]).arg(member);
-    Ran::run(limited, b"").expect_code(74).expect_says(&["cannot write to"]);
+    CommandOutput::run(limited, b"").expect_code(74).expect_output(&["cannot write to"]);
     let run = ["run", "--name=n1", "--cluster", member, "--data-dir", empty.to_str().expect("text")];
-    Ran::kvnode(run).expect_code(78).expect_says(&["`kvnode restore` was interrupted"]);
+    CommandOutput::kvnode(run).expect_code(78).expect_output(&["`kvnode restore` was interrupted"]);
     restore(&file, &empty, member).expect_code(0);
     std::fs::write(empty.join("restoring"), "").expect("as if it was killed before its last step");
     restore(&file, &empty, member).expect_code(0);
-    restore(&file, &empty, member).expect_code(78).expect_says(&["holds the data of n1"]);
+    restore(&file, &empty, member).expect_code(78).expect_output(&["holds the data of n1"]);
 
     let dir = cluster.nodes[0].data_dir.clone();
-    restore(&file, &dir, member).expect_code(75).expect_says(&["in use by process", &cluster.pid(0).to_string()]);
+    restore(&file, &dir, member).expect_code(75).expect_output(&["in use by process", &cluster.pid(0).to_string()]);
     let mut cluster = cluster;
     cluster.kill(0);
-    restore(&file, &dir, member).expect_code(78).expect_says(&["holds the data of n1"]);
+    restore(&file, &dir, member).expect_code(78).expect_output(&["holds the data of n1"]);
     cluster.start_node(0);
     assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"v");
 }
@@ -157,9 +157,9 @@ fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
             std::fs::remove_dir_all(&dir).expect("its directory");
             restore(&file, &dir, &cluster.members)
         } else {
-            Ran::run(cluster.nodes[0].recover_command(), b"")
+            CommandOutput::run(cluster.nodes[0].recover_command(), b"")
         };
-        ran.expect_code(0).expect_says(&["until their TTL is over"]);
+        ran.expect_code(0).expect_output(&["until their TTL is over"]);
         cluster.start_all();
         for key in ["k", step] {
             let after = cluster.clerk().put(key, "v").expect("it serves");
@@ -177,7 +177,7 @@ fn a_backup_of_an_older_version_is_restored_with_a_warning() {
     let dir = place::directory();
     let file = dir.path().join("old");
     std::fs::write(&file, bytes).expect("a file");
-    restore(&file, &dir.path().join("n1"), "n1=127.0.0.1:7217").expect_code(0).expect_says(&["no users", "--admin-token-file"]);
+    restore(&file, &dir.path().join("n1"), "n1=127.0.0.1:7217").expect_code(0).expect_output(&["no users", "--admin-token-file"]);
     assert_eq!(restored(&file).kvcli(["get", "k"]).expect_code(0).stdout, b"v");
 }
 
@@ -188,18 +188,18 @@ fn keys_with_a_prefix_are_loaded_from_a_backup_or_a_dump_with_their_remaining_ti
     cluster.kvcli(["put", "--ttl", "1h", "app/b", "3"]).expect_code(0);
     for input in [&["backup", "-"][..], &["dump", "-o", "jsonl"]].map(|args| cluster.kvcli(args).expect_code(0).stdout) {
         cluster.kvcli(["delete", "--all"]).expect_code(0);
-        cluster.kvcli_reading(&input, ["load", "--prefix", "app/"]).expect_code(0).expect_says(&["1 keys had a lease"]);
-        assert_eq!(cluster.kvcli(["dump"]).expect_says(&["1 keys have a lease"]).stdout, b"app/a\t1\napp/b\t3\n");
+        cluster.kvcli_reading(&input, ["load", "--prefix", "app/"]).expect_code(0).expect_output(&["1 keys had a lease"]);
+        assert_eq!(cluster.kvcli(["dump"]).expect_output(&["1 keys have a lease"]).stdout, b"app/a\t1\napp/b\t3\n");
     }
 }
 
 /// Runs a script in `dir`, with the programs under test.
-fn bash(dir: &Path, script: &str) -> Ran {
+fn bash(dir: &Path, script: &str) -> CommandOutput {
     let (mut bash, kvnode) = (programs::command("bash"), programs::kvnode());
     let path = format!("{}:/usr/bin:/bin", kvnode.parent().expect("a directory").display());
     bash.args(["-euxc", &format!("trap 'kill -9 $(jobs -p) || true; wait' EXIT\n{script}")]);
     bash.current_dir(dir).env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
-    Ran::run(bash, b"")
+    CommandOutput::run(bash, b"")
 }
 
 #[test]

@@ -6,14 +6,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::Stdio;
 
 use tests::lossy::Proxies;
-use tests::{Cluster, Ran, process, programs};
+use tests::{Cluster, CommandOutput, process, programs};
 
 fn lines(numbers: impl Iterator<Item = usize>) -> Vec<u8> {
     numbers.flat_map(|number| format!("key {number:05}\tvalue {number}\n").into_bytes()).collect()
 }
 
 fn dump(cluster: &Cluster) -> Vec<u8> {
-    cluster.kvcli(["dump"]).expect_code(0).expect_says(&["keys as of position"]).stdout
+    cluster.kvcli(["dump"]).expect_code(0).expect_output(&["keys as of position"]).stdout
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
             let args = [OsStr::new("load"), path.as_os_str()].into_iter().chain(more.iter().map(OsStr::new));
             cluster.kvcli(args)
         };
-        let ran = load(&[]).expect_code(2).expect_says(&["line 101: ", why, "\n100 lines done, resume with --from-line 101\n"]);
+        let ran = load(&[]).expect_code(2).expect_output(&["line 101: ", why, "\n100 lines done, resume with --from-line 101\n"]);
         assert!(ran.stdout.is_empty() && ran.stderr.len() < 300, "{ran}");
         let ran = load(&["-o", "json"]).expect_code(2);
         let error: serde_json::Value = serde_json::from_str(&ran.stderr).unwrap_or_else(|error| panic!("{error}\n{ran}"));
@@ -47,7 +47,7 @@ fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
         assert_eq!(dump(&cluster), lines(0..behind), "all before it, and nothing else");
         let mended = lines(behind..behind + 1); // the same as the next line
         std::fs::write(&path, input(mended.strip_suffix(b"\n").expect("a line"))).expect("a file");
-        load(&["--from-line", "101"]).expect_code(0).expect_says(&["101 lines"]);
+        load(&["--from-line", "101"]).expect_code(0).expect_output(&["101 lines"]);
         assert_eq!(dump(&cluster), lines(0..first + 200));
     }
 }
@@ -78,10 +78,10 @@ fn a_file_may_have_any_name() {
         cluster.kvcli([OsStr::new("put"), OsStr::new("j"), OsStr::new("--file"), path.as_os_str()]).expect_code(0);
         assert_eq!(cluster.kvcli(["get", "j"]).expect_code(0).stdout, b"k\tfrom a file\n");
 
-        std::fs::remove_file(&path).expect("it is there");
+        std::fs::remove_file(&path).expect("it exists");
         for command in [&["load"][..], &["put", "k", "--file"]] {
             let ran = cluster.kvcli(command.iter().map(OsStr::new).chain([path.as_os_str()])).expect_code(74);
-            let ran = ran.expect_says(&["cannot read", "No such file"]);
+            let ran = ran.expect_output(&["cannot read", "No such file"]);
             assert_eq!(ran.stderr.lines().count(), 1, "{ran}");
             assert!(!ran.stderr.trim_end().contains(char::is_control), "a file's name drives the terminal\n{ran}");
         }
@@ -94,17 +94,17 @@ fn the_resume_command_works_for_a_file_with_an_unusual_name() {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    Ran::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
+    CommandOutput::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
     let path = cluster.path().join(OsStr::from_bytes(b"it's\xff\n"));
     std::fs::write(&path, b"once,").expect("a file");
     let args = ["--endpoints", &proxies.endpoints, "--timeout", "1s", "append", "k", "--file"].map(OsStr::new);
-    let ran = proxies.unheard(|| Ran::kvcli(args.into_iter().chain([path.as_os_str()])));
+    let ran = proxies.unheard(|| CommandOutput::kvcli(args.into_iter().chain([path.as_os_str()])));
     let line = ran.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: kvcli ")).unwrap_or_else(|| panic!("{ran}"));
     let line = format!("exec {} --timeout 60s {line}", programs::kvcli().display());
     for _ in 0..2 {
         let mut shell = programs::command("bash");
         shell.args(["-c", &line]);
-        Ran::run(shell, b"").expect_code(0);
+        CommandOutput::run(shell, b"").expect_code(0);
         assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"once,");
     }
 }
@@ -114,7 +114,7 @@ fn a_token_settles_only_its_own_command_at_its_own_cluster() {
     let mut cluster = Cluster::prepare(1);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
+    let kvcli = |args: &[&str]| CommandOutput::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["put", "k", "v"]).expect_code(0);
     let unknown = proxies.unheard(|| kvcli(&["--timeout", "1s", "cas", "k", "--version", "1", "w"]));
@@ -132,11 +132,11 @@ fn a_token_settles_only_its_own_command_at_its_own_cluster() {
         &["get", "k"],
     ];
     for other in others {
-        kvcli(&[&["--resume", token], other].concat()).expect_code(2).expect_says(&["--resume"]);
+        kvcli(&[&["--resume", token], other].concat()).expect_code(2).expect_output(&["--resume"]);
     }
     let other = Cluster::start(1);
     let settle = ["--resume", token, "cas", "k", "--version", "1", "w"];
-    other.kvcli(settle).expect_code(5).expect_says(&["refused", "the token is still valid"]);
+    other.kvcli(settle).expect_code(5).expect_output(&["refused", "the token is still valid"]);
     assert!(dump(&other).is_empty());
     assert_eq!(kvcli(&["dump"]).expect_code(0).stdout, before, "nothing has happened");
     // The write is settled and takes effect once, whatever the outcome of the first attempt.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, CacheOptions, Cached, Clerk, Op, Range};
+use clerk::{Answer, CacheOptions, Cached, Clerk, Op, Range, Request};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -88,7 +88,7 @@ fn number(value: Option<Vec<u8>>) -> u64 {
 
 /// The numbers under two keys at one position.
 fn both(clerk: &Clerk) -> [u64; 2] {
-    let call = clerk.submit(Ask::GetMany { keys: vec![b"app/a".to_vec(), b"app/b".to_vec()], stale: false }, WAIT_MAX);
+    let call = clerk.submit(Request::GetMany { keys: vec![b"app/a".to_vec(), b"app/b".to_vec()], stale: false }, WAIT_MAX);
     let Answer::Page { page, .. } = call.wait().expect("it serves") else { panic!("a page answers it") };
     ["app/a", "app/b"].map(|key| number(page.items.iter().find(|item| item.key == key.as_bytes()).map(|item| item.value.clone())))
 }

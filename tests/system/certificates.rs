@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use raft::NodeId;
 use tests::raw::{forged_greeting, identity};
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Ran, host, process, programs};
+use tests::{CommandOutput, host, process, programs};
 use wire::Kind;
 
 use crate::tls::Secure;
@@ -24,10 +24,10 @@ impl Secure {
     fn shell(&self, script: &str) {
         let mut command = programs::command("bash");
         command.args(["-ec", &format!("{FUNCTIONS}{script}")]).current_dir(&self.certs);
-        Ran::run(command, b"").expect_code(0);
+        CommandOutput::run(command, b"").expect_code(0);
     }
 
-    fn kvcli_with(&self, file: &str, args: &[&str]) -> Ran {
+    fn kvcli_with(&self, file: &str, args: &[&str]) -> CommandOutput {
         self.kvcli(&[&[&*format!("--tls={}/{file}.pem", self.certs.display())], args].concat())
     }
 
@@ -105,7 +105,7 @@ fn chains_subjects_and_revocation_lists_of_openssl_work() {
         secure.kvcli(&["user", "add", user]).expect_code(0);
         assert!(secure.kvcli_with(file, &["user", "whoami"]).expect_code(0).stdout.starts_with(user.as_bytes()));
     }
-    secure.kvcli_with("twice", &["get", "k"]).expect_code(5).expect_says(&["several common names"]);
+    secure.kvcli_with("twice", &["get", "k"]).expect_code(5).expect_output(&["several common names"]);
 
     let (mut open, mut hello) = (secure.dial(Some("nameless"), &secure.cluster.nodes[0].client_addr), Vec::new());
     wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
@@ -114,7 +114,7 @@ fn chains_subjects_and_revocation_lists_of_openssl_work() {
         touch index; echo 01 > number
         openssl ca -config conf -revoke nameless.crt; openssl ca -config conf -gencrl -crldays 30 -out list; cat list >> ca.crt");
     open.read_to_end(&mut Vec::new()).expect("the node closes a connection with a revoked certificate");
-    secure.kvcli_with("nameless", &["get", "k"]).expect_code(5).expect_says(&["revoked"]);
+    secure.kvcli_with("nameless", &["get", "k"]).expect_code(5).expect_output(&["revoked"]);
     secure.kvcli_with("chained", &["put", "k", "v"]).expect_code(0);
 }
 
@@ -133,7 +133,9 @@ fn a_certificate_that_cannot_be_used_is_explained_before_it_does_harm() {
         secure.host(0)
     ));
     for (file, word) in [("large.pem", "P-256"), ("locked.pem", "passphrase"), ("cut.pem", "cut off"), ("node-n1.pem", "clientAuth")] {
-        Ran::kvnode(["config", "check", &format!("--tls={}/{file}", secure.certs.display())]).expect_code(78).expect_says(&[file, word]);
+        CommandOutput::kvnode(["config", "check", &format!("--tls={}/{file}", secure.certs.display())])
+            .expect_code(78)
+            .expect_output(&[file, word]);
     }
     wait_until("the log says it", WAIT_MAX, || secure.cluster.log(0).contains("others will refuse this node"));
     assert!(String::from_utf8_lossy(&secure.kvcli(&["doctor"]).stdout).contains("others refuse its certificate"));

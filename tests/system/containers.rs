@@ -1,7 +1,7 @@
 //! The commands, variables, mounts and probes of the files for containers, in namespaces: see `containers.sh`.
 
 use tests::cli::LONG_TIMEOUT;
-use tests::{Ran, host, place, programs};
+use tests::{CommandOutput, host, place, programs};
 
 fn play(scenario: &str, test: &str) {
     if host::lacks("containers", test) {
@@ -11,7 +11,7 @@ fn play(scenario: &str, test: &str) {
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
     command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/system/containers.sh"), scenario, LONG_TIMEOUT]);
     command.arg(programs::kvnode().parent().expect("a directory")).current_dir(dir.path());
-    Ran::run(command, b"").expect_code(0);
+    CommandOutput::run(command, b"").expect_code(0);
 }
 
 #[test]

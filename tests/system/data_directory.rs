@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use tests::cli::Ran;
+use tests::cli::CommandOutput;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, place, programs, wait_until};
 
-fn run(data_dir: &Path, args: &[&str]) -> Ran {
+fn run(data_dir: &Path, args: &[&str]) -> CommandOutput {
     let mut command: Command = programs::command(programs::kvnode());
     command.args([OsStr::new("run"), "--data-dir".as_ref(), data_dir.as_ref()]).args(args);
-    Ran::run(command, b"")
+    CommandOutput::run(command, b"")
 }
 
 /// Every file below a directory, with its bytes.
@@ -34,9 +34,9 @@ fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
 #[test]
 fn run_on_an_uninitialised_directory_names_init_and_ends_with_78() {
     let dir = place::directory();
-    run(dir.path(), &[]).expect_code(78).expect_says(&["kvnode init", &dir.path().display().to_string()]);
+    run(dir.path(), &[]).expect_code(78).expect_output(&["kvnode init", &dir.path().display().to_string()]);
     let missing = dir.path().join("missing");
-    run(&missing, &[]).expect_code(78).expect_says(&["kvnode init", "missing"]);
+    run(&missing, &[]).expect_code(78).expect_output(&["kvnode init", "missing"]);
     assert!(!missing.exists(), "a directory mistyped is not created");
 }
 
@@ -49,10 +49,10 @@ fn run_on_a_directory_locked_by_another_process_names_that_process() {
     let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
     let pid = cluster.pid(0).to_string();
     let data_dir = cluster.nodes[0].data_dir.clone();
-    run(&data_dir, &listen).expect_code(75).expect_says(&[&pid, &data_dir.display().to_string()]);
+    run(&data_dir, &listen).expect_code(75).expect_output(&[&pid, &data_dir.display().to_string()]);
     // A paused process still holds its lock.
     cluster.pause(0);
-    run(&data_dir, &listen).expect_code(75).expect_says(&[&pid]);
+    run(&data_dir, &listen).expect_code(75).expect_output(&[&pid]);
     cluster.resume(0);
     cluster.kvcli(["put", "still", "there"]).expect_code(0);
     // A killed one does not.
@@ -78,12 +78,12 @@ fn init_twice_with_other_arguments_names_each_difference_and_changes_nothing() {
     let elsewhere = cluster.members.replace(&cluster.nodes[2].peer_addr, "127.0.0.1:4242");
     let directory = data_dir.to_str().expect("text");
     let init = |name: &str, members: &str, more: &[&str]| {
-        Ran::kvnode(["init", "--data-dir", directory, "--name", name, "--cluster", members].iter().chain(more)).expect_code(78)
+        CommandOutput::kvnode(["init", "--data-dir", directory, "--name", name, "--cluster", members].iter().chain(more)).expect_code(78)
     };
-    init("n2", &cluster.members, &[]).expect_says(&["n1", "n2"]);
-    init("n1", &elsewhere, &[]).expect_says(&["127.0.0.1:4242", &cluster.nodes[2].peer_addr]);
-    init("n1", &cluster.members, &["--cluster-token", "another"]).expect_says(&["cluster"]);
-    init("n2", &elsewhere, &[]).expect_says(&["n1", "n2", "127.0.0.1:4242"]);
+    init("n2", &cluster.members, &[]).expect_output(&["n1", "n2"]);
+    init("n1", &elsewhere, &[]).expect_output(&["127.0.0.1:4242", &cluster.nodes[2].peer_addr]);
+    init("n1", &cluster.members, &["--cluster-token", "another"]).expect_output(&["cluster"]);
+    init("n2", &elsewhere, &[]).expect_output(&["n1", "n2", "127.0.0.1:4242"]);
     assert_eq!(contents(&data_dir), before);
 }
 
@@ -94,8 +94,8 @@ fn a_port_in_use_is_named() {
     let taken = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr];
     let free = [&other.nodes[0].client_addr, &other.nodes[0].peer_addr];
     let data_dir = &other.nodes[0].data_dir;
-    run(data_dir, &["--listen-client", taken[0], "--listen-peer", free[1]]).expect_code(75).expect_says(&[taken[0], "in use"]);
-    run(data_dir, &["--listen-client", free[0], "--listen-peer", taken[1]]).expect_code(75).expect_says(&[taken[1], "in use"]);
+    run(data_dir, &["--listen-client", taken[0], "--listen-peer", free[1]]).expect_code(75).expect_output(&[taken[0], "in use"]);
+    run(data_dir, &["--listen-client", free[0], "--listen-peer", taken[1]]).expect_code(75).expect_output(&[taken[1], "in use"]);
 }
 
 #[test]
@@ -106,7 +106,8 @@ fn a_peer_of_another_cluster_is_refused_on_both_sides() {
     std::fs::remove_dir_all(&cluster.nodes[2].data_dir).expect("removed");
     let directory = cluster.nodes[2].data_dir.to_str().expect("text").to_owned();
     let token = ["--cluster-token", "another"];
-    Ran::kvnode(["init", "--data-dir", &directory, "--name", "n3", "--cluster", &cluster.members].iter().chain(&token)).expect_code(0);
+    CommandOutput::kvnode(["init", "--data-dir", &directory, "--name", "n3", "--cluster", &cluster.members].iter().chain(&token))
+        .expect_code(0);
     std::fs::remove_file(&cluster.nodes[2].log_file).expect("its log so far");
     cluster.start_node(2);
     for number in 0..3 {
@@ -166,7 +167,7 @@ fn a_sole_voter_that_has_lost_entries_ends_with_65_and_says_which() {
     let file = Path::new(&damaged).file_name().expect("a name").to_string_lossy().into_owned();
     let before = contents(&log);
     let ran = run(&cluster.nodes[0].data_dir.clone(), &[]).expect_code(65);
-    let ran = ran.expect_says(&[&file, "offset", "Positions ", " are missing", "only voter", "`kvnode restore`"]);
+    let ran = ran.expect_output(&[&file, "offset", "Positions ", " are missing", "only voter", "`kvnode restore`"]);
     assert!(!ran.to_string().contains("member replace"), "no member could help: {ran}");
     assert_eq!(contents(&log), before, "a refusal changes nothing\n{ran}");
 }
@@ -176,7 +177,7 @@ fn dump_shows_a_node_that_has_stopped() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
     assert_eq!(cluster.terminate(0).code(), Some(0));
-    let ran = Ran::kvnode([OsStr::new("dump"), cluster.nodes[0].data_dir.as_ref()]).expect_code(0);
+    let ran = CommandOutput::kvnode([OsStr::new("dump"), cluster.nodes[0].data_dir.as_ref()]).expect_code(0);
     let text = String::from_utf8_lossy(&ran.stdout);
     for word in ["n1", "city", "put"] {
         assert!(text.contains(word), "no {word:?} in\n{text}");

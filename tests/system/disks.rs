@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tests::client::Client;
-use tests::load::{Load, Told};
+use tests::load::{Load, Outcome};
 use tests::strace::Strace;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host, wait_until};
@@ -99,7 +99,7 @@ fn under_load_one_sync_of_the_leader_covers_many_writes() {
     load.wait_progress(600);
     let writes = load.done() - before;
     let syncs = strace.detach().iter().filter(|line| line.contains("fdatasync(")).count();
-    assert!(load.stop().count(Told::Done) > writes);
+    assert!(load.stop().count(Outcome::Done) > writes);
     host::report(format!("{writes} acknowledged writes of 32 clients took {syncs} syncs of the leader"));
     assert!(syncs > 0, "nothing was synced");
     assert!(writes > 3 * syncs, "{writes} writes took {syncs} syncs");
@@ -173,6 +173,6 @@ fn a_failed_sync_stops_the_node_with_74_and_the_others_continue() {
     cluster.wait_healthy();
     let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
     for client in account.told.keys() {
-        account.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key is there"));
+        account.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"));
     }
 }

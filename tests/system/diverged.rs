@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use data::{Identity, Options, RealDisk, Store, init, read_identity};
-use raft::{EntryHeader, HardState, Index, Save, SaveToken};
+use raft::{EntryHeader, HardState, Index, Save, SaveId};
 use tests::client::Client;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, wait_for, wait_until};
@@ -40,8 +40,7 @@ fn change_one_value(dir: &Path) {
         store.stage(meta.index, &[&entry]);
     }
     let HardState { term, voted_for } = recovered.hard_state;
-    let save =
-        Save { token: SaveToken(1), hard_state: HardState { term, voted_for }, commit_index: recovered.commit_index, entries: metas };
+    let save = Save { id: SaveId(1), hard_state: HardState { term, voted_for }, commit_index: recovered.commit_index, entries: metas };
     store.save(&save).expect("it is saved");
     store.seal().expect("it is sealed");
 }
@@ -65,17 +64,17 @@ fn a_node_whose_state_differs_from_a_majority_stops_and_names_the_index() {
     // The difference is noticed when the replicas compare their digests, at a multiple of 1024 entries. These messages may be lost, so another
     // comparison follows if necessary.
     let lines: String = (0..1100).map(|n| format!("key {n}\tvalue\n")).collect();
-    let says = "differs from that of a majority";
+    let contains = "differs from that of a majority";
     wait_until("the victim says that it differs", WAIT_MAX, || {
         cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);
-        cluster.log(victim).contains(says)
+        cluster.log(victim).contains(contains)
     });
     let status = cluster.wait_end(victim);
     assert_eq!(status.code(), Some(65), "{}", cluster.log(victim));
     let log = cluster.log(victim);
     let last = log.lines().last().unwrap_or_default();
     let index = last.split_once("after entry i").and_then(|(_, rest)| rest.split_once(' ')).map(|(index, _)| index.parse::<u64>());
-    assert!(last.contains(says) && index.is_some_and(|index| index.is_ok_and(|index| index % 1024 == 0)), "{last}");
+    assert!(last.contains(contains) && index.is_some_and(|index| index.is_ok_and(|index| index % 1024 == 0)), "{last}");
     wait_for("the others serve", WAIT_MAX, || client.put("after", "1").map_err(|failed| format!("{failed:?}")));
     assert_eq!(client.get("witness"), Ok(Some(WRITTEN.to_vec())));
 }

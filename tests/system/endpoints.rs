@@ -1,6 +1,6 @@
 //! A client reaches the cluster through any node that answers, and reports why the others did not.
 
-use tests::cli::Ran;
+use tests::cli::CommandOutput;
 use tests::firewall::BlackHole;
 use tests::{Cluster, host, place};
 
@@ -9,8 +9,9 @@ use tests::{Cluster, host, place};
 fn served_behind(cluster: &Cluster, first: &str, good: usize) {
     let endpoints = format!("{first},{}", cluster.nodes[good].client_addr);
     for value in ["v", "w"] {
-        let kvcli =
-            |args: &[&str]| Ran::until(0, &[], &[3, 4], || Ran::kvcli([&["--endpoints", &endpoints, "--timeout", "5s"], args].concat()));
+        let kvcli = |args: &[&str]| {
+            CommandOutput::until(0, &[], &[3, 4], || CommandOutput::kvcli([&["--endpoints", &endpoints, "--timeout", "5s"], args].concat()))
+        };
         kvcli(&["put", "k", value]);
         assert_eq!(kvcli(&["get", "k"]).stdout, value.as_bytes());
     }
@@ -48,11 +49,11 @@ fn packets_to_the_first_endpoint_may_be_dropped_by_a_firewall() {
         let hole = BlackHole::at(&first);
         served_behind(&cluster, &first, leader);
         assert!(hole.swallowed() > 0, "nobody dialled it, and this showed nothing");
-        let ran = Ran::kvcli(["--endpoints", &first, "--timeout", "1s", "get", "k"]).expect_code(3);
-        ran.expect_says(&[&first]);
+        let ran = CommandOutput::kvcli(["--endpoints", &first, "--timeout", "1s", "get", "k"]).expect_code(3);
+        ran.expect_output(&[&first]);
     }
     // After the end of the packet loss the node is reachable again.
-    let status = Ran::until(0, &[], &[1, 3], || cluster.kvcli_at([follower], ["status"]));
+    let status = CommandOutput::until(0, &[], &[1, 3], || cluster.kvcli_at([follower], ["status"]));
     assert!(status.stdout.starts_with(b"healthy"), "{status}");
 }
 
@@ -92,7 +93,7 @@ fn every_unreachable_endpoint_is_named_with_a_reason() {
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let options = ["--endpoints", &all, "--timeout", "1s"];
         let named = [&endpoints[0], &endpoints[1], "no-such-host.invalid", "refused"];
-        let ran = Ran::until(3, &named, &[], || Ran::kvcli(options.iter().chain(command)));
+        let ran = CommandOutput::until(3, &named, &[], || CommandOutput::kvcli(options.iter().chain(command)));
         assert!(ran.stdout.is_empty() || command == ["status"], "{ran}");
     }
 }

@@ -15,7 +15,7 @@ use tests::client::Client;
 use tests::cluster::CALM_TICKS;
 use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, Status, place, process, programs, wait_until};
+use tests::{Cluster, CommandOutput, Status, place, process, programs, wait_until};
 
 /// Where standard output goes.
 enum Stdout {
@@ -25,8 +25,8 @@ enum Stdout {
 
 /// Checks that a run ended with this code, without a result, and with all of these words in its message.
 #[track_caller]
-fn expect(code: i32, ran: Ran, words: &[&str]) {
-    let ran = ran.expect_code(code).expect_says(words);
+fn expect(code: i32, ran: CommandOutput, words: &[&str]) {
+    let ran = ran.expect_code(code).expect_output(words);
     assert!(ran.stdout.is_empty(), "a result, too\n{ran}");
 }
 
@@ -102,8 +102,8 @@ fn kvcli_exits_1_and_3_with_an_unhealthy_cluster() {
     });
     cluster.kvcli(["status"]).expect_code(1);
     for command in [&["get", "k"][..], &["put", "k", "w"], &["scan"], &["dump"]] {
-        let says = ["not done, safe to retry", &cluster.nodes[alone].client_addr];
-        let ran = Ran::until(3, &says, &[4], || cluster.kvcli([&["--timeout", "1s"], command].concat()));
+        let contains = ["not done, safe to retry", &cluster.nodes[alone].client_addr];
+        let ran = CommandOutput::until(3, &contains, &[4], || cluster.kvcli([&["--timeout", "1s"], command].concat()));
         assert!(ran.stdout.is_empty(), "a result, too\n{ran}");
     }
 
@@ -111,8 +111,8 @@ fn kvcli_exits_1_and_3_with_an_unhealthy_cluster() {
     cluster.kill(alone);
     for command in [&["get", "k"][..], &["put", "k", "w"], &["status"], &["wait"]] {
         let addresses = [0, 1, 2].map(|number: usize| cluster.nodes[number].client_addr.as_str());
-        let says = [&addresses[..], &["refused"]].concat();
-        Ran::until(3, &says, &[], || cluster.kvcli([&["--timeout", "1s"], command].concat()));
+        let contains = [&addresses[..], &["refused"]].concat();
+        CommandOutput::until(3, &contains, &[], || cluster.kvcli([&["--timeout", "1s"], command].concat()));
     }
 
     cluster.start_all();
@@ -124,12 +124,12 @@ fn kvcli_exits_4_5_and_130_after_lost_replies() {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
+    let kvcli = |args: &[&str]| CommandOutput::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
     kvcli(&["wait", "--all"]).expect_code(0);
 
     // 4: it may have happened.
     let unknown =
-        proxies.unheard(|| kvcli(&["append", "k", "v", "--timeout", "1s"])).expect_says(&["unknown", "finish safely with: kvcli"]);
+        proxies.unheard(|| kvcli(&["append", "k", "v", "--timeout", "1s"])).expect_output(&["unknown", "finish safely with: kvcli"]);
     proxies.lose_replies(true);
     // 3: a read is never unknown.
     expect(3, kvcli(&["get", "k", "--timeout", "1s"]), &["not done, safe to retry"]);
@@ -192,7 +192,7 @@ fn kvnode_exits_0_64_65_74_and_78() {
     let free = format!("{}:{}", place::loopback(), place::CLIENT_PORT);
     let data_dir = cluster.nodes[0].data_dir.clone();
     let run = |data_dir: &Path, listen: &str| {
-        Ran::kvnode(["run".as_ref(), "--data-dir".as_ref(), data_dir.as_os_str(), "--listen-client".as_ref(), listen.as_ref()])
+        CommandOutput::kvnode(["run".as_ref(), "--data-dir".as_ref(), data_dir.as_os_str(), "--listen-client".as_ref(), listen.as_ref()])
     };
     let dump = || {
         let mut command = programs::command(programs::kvnode());
@@ -201,15 +201,15 @@ fn kvnode_exits_0_64_65_74_and_78() {
     };
 
     // 64: a wrong command line.
-    expect(64, Ran::kvnode(["run", "--no-such-flag"]), &["--no-such-flag"]);
-    expect(64, Ran::kvnode(["run", "--data-dir", "d", "--listen-client", "nowhere"]), &["nowhere"]);
-    expect(64, Ran::kvnode::<&str>([]), &["kvnode init"]);
+    expect(64, CommandOutput::kvnode(["run", "--no-such-flag"]), &["--no-such-flag"]);
+    expect(64, CommandOutput::kvnode(["run", "--data-dir", "d", "--listen-client", "nowhere"]), &["nowhere"]);
+    expect(64, CommandOutput::kvnode::<&str>([]), &["kvnode init"]);
 
     // 78: the command line is correct, but does not match the directory.
     expect(78, run(&cluster.path().join("nowhere"), &free), &["kvnode init", "nowhere"]);
     expect(75, run(&data_dir, &free), &[&cluster.pid(0).to_string()]); // in use
     let init = ["init", "--name", "n2", "--cluster", "n2=127.0.0.1:4242", "--data-dir", data_dir.to_str().expect("text")];
-    expect(78, Ran::kvnode(init), &["127.0.0.1:4242", "nothing was changed"]);
+    expect(78, CommandOutput::kvnode(init), &["127.0.0.1:4242", "nothing was changed"]);
 
     // 0: SIGTERM.
     assert_eq!(cluster.terminate(0).code(), Some(0));
@@ -219,7 +219,7 @@ fn kvnode_exits_0_64_65_74_and_78() {
     let mut limited = programs::command("sh");
     let script = r#"trap '' XFSZ; ulimit -f 8; exec "$0" init --data-dir "$1" --name n1 --cluster n1=127.0.0.1:4242"#;
     limited.args(["-c", script]).arg(programs::kvnode()).arg(cluster.path().join("small"));
-    expect(74, Ran::run(limited, b""), &["small", "too large"]);
+    expect(74, CommandOutput::run(limited, b""), &["small", "too large"]);
     let (code, said) = run_to(dump(), &Stdout::Full);
     assert!(code == Some(74) && said.contains("standard output"), "{code:?} {said}");
     assert_eq!(run_to(dump(), &Stdout::NobodyReads), (Some(0), String::new()), "it has looked at all of it, and all is well");
@@ -262,7 +262,7 @@ fn kvnode_does_not_exit_when_it_can_repair_damage() {
     wait_until("the leader has healed", WAIT_MAX, || cluster.log(leader).contains("the damage is repaired"));
     cluster.wait_equal();
     assert!(cluster.log(leader).contains("damage found, repairing it: log/"), "{}", cluster.log(leader));
-    cluster.kvcli(["doctor"]).expect_says(&["within a day: 1"]);
+    cluster.kvcli(["doctor"]).expect_output(&["within a day: 1"]);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     assert!(client.get("k") == Ok(Some(b"00000023".repeat(1 << 17))));
 }

@@ -1,9 +1,9 @@
 //! One start command, whatever has happened to the cluster; and clients that outlive their cluster.
 
-use clerk::{ClerkError, Driver, Op, Options, Purpose, Token};
+use clerk::{ClerkError, Driver, Op, Options, Purpose, ResumeToken};
 use tests::raw::Raw;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, wait_until};
+use tests::{Cluster, CommandOutput, wait_until};
 use wire::{Origin, SessionId};
 
 use crate::members::{join, wait_for_voters};
@@ -45,7 +45,7 @@ fn empty_directories_found_a_cluster_only_if_all_are_empty() {
     assert!(cluster.terminate(2).success());
 
     cluster.kill(0);
-    Ran::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
+    CommandOutput::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
     cluster.start_all();
     for number in [1, 2] {
         let member = format!("n{}={}", number + 1, cluster.nodes[number].peer_addr);
@@ -76,7 +76,7 @@ fn a_wiped_founder_waits_for_members_that_it_does_not_list() {
 fn machines_that_run_init_at_every_start_join_a_recovered_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.kill_all();
-    Ran::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
+    CommandOutput::run(cluster.nodes[0].recover_command(), b"").expect_code(0);
     wipe(&cluster, 1);
     (0..2).for_each(|number| drop(cluster.init(number).expect_code(0)));
     cluster.start_all();
@@ -110,10 +110,10 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
     assert!(matches!(refused, Err(ClerkError::Refused { .. })), "{refused:?}");
 
     let Origin::Known(origin) = welcome.origin else { panic!("{welcome:?}") };
-    let op_digest = Token::digest_of(&Op::Put { key: b"k", value: b"old" }.into()).expect("a write");
+    let op_digest = ResumeToken::digest_of(&Op::Put { key: b"k", value: b"old" }.into()).expect("a write");
     let (cluster_id, origin, birth_index) = (welcome.cluster_id, Some(origin), raft::Index(1));
-    let token = Token { purpose: Purpose::Write, cluster_id, origin, session: SessionId(7), birth_index, seq: 1, op_digest };
-    cluster.kvcli(["--resume", &token.to_string(), "put", "k", "old"]).expect_code(5).expect_says(&["another cluster"]);
+    let token = ResumeToken { purpose: Purpose::Write, cluster_id, origin, session: SessionId(7), birth_index, seq: 1, op_digest };
+    cluster.kvcli(["--resume", &token.to_string(), "put", "k", "old"]).expect_code(5).expect_output(&["another cluster"]);
     cluster.kvcli(["get", "k"]).expect_code(1);
 }
 

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use tests::cluster::CALM_TICKS;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, host, place, process, programs, wait_for};
+use tests::{Cluster, CommandOutput, host, place, process, programs, wait_for};
 
 /// A cluster of this size that serves HTTP.
 fn start(size: usize) -> Cluster {
@@ -29,7 +29,7 @@ fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> (String,
     let mut command = programs::command("curl");
     command.args(["--silent", "--show-error", "--max-time", "60", "--write-out", "\n%{http_code}"]).args(args);
     command.arg(format!("http://{}{path}", cluster.http_addr(number)));
-    let text = String::from_utf8(Ran::run(command, b"").expect_code(0).stdout).expect("text");
+    let text = String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text");
     let (body, status) = text.rsplit_once('\n').expect("the status is last");
     (status.to_owned(), body.to_owned())
 }
@@ -132,7 +132,7 @@ fn the_examples_of_the_page_about_http_work() {
     let mut command = programs::command("bash");
     command.args(["-c", &script]).current_dir(dir.path()).env("TMPDIR", dir.path()).env("ADDRESS", &address);
     command.env("PATH", std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"));
-    let ran = Ran::run(command, b"").expect_code(0);
+    let ran = CommandOutput::run(command, b"").expect_code(0);
     let printed = String::from_utf8_lossy(&ran.stdout);
     for ((commands, expected), printed) in examples.iter().zip(printed.split('\x0c')) {
         assert_eq!(without_positions(printed), without_positions(expected), "{commands}");
@@ -145,7 +145,7 @@ fn lines_are_those_of_kvcli() {
         return;
     }
     let cluster = start(1);
-    let text = |ran: Ran| String::from_utf8(ran.expect_code(0).stdout).expect("text");
+    let text = |ran: CommandOutput| String::from_utf8(ran.expect_code(0).stdout).expect("text");
     let dump = "a\ttext\n{\"key_b64\":\"/w==\",\"value\":\"line\\nfeed\"}\n{\"key\":\"b\",\"value_b64\":\"/wA=\"}\n";
     cluster.kvcli_reading(dump.as_bytes(), ["load"]).expect_code(0);
     cluster.kvcli(["append", "a", "more"]).expect_code(0);
@@ -230,7 +230,7 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
     let mut browser = programs::command("chromium");
     browser.args(["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom", "--virtual-time-budget=300000"]);
     browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{}/", cluster.http_addr(leader)));
-    let page = std::thread::spawn(move || Ran::run(browser, b""));
+    let page = std::thread::spawn(move || CommandOutput::run(browser, b""));
     wait_for("the page asks for metrics", WAIT_MAX, || {
         let (_, metrics) = get(&cluster, follower, "/metrics");
         // One connection is that of this question.

@@ -156,7 +156,7 @@ fn no_disk_id_appears_in_refusals_logs_dumps_or_status() {
     let mut told = vec![refused.message, format!("{}", cluster.kvcli(["-o", "json", "status"]))];
     told.extend((0..3).map(|number| cluster.log(number)));
     cluster.terminate(0);
-    told.push(format!("{}", tests::Ran::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()]).expect_code(0)));
+    told.push(format!("{}", tests::CommandOutput::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()]).expect_code(0)));
     for number in 0..3 {
         let disk = raw::identity(&cluster.nodes[number]).disk_id.0;
         for (text, digits) in told.iter().flat_map(|text| [(text, format!("{disk:032x}")), (text, disk.to_string())]) {

@@ -1,7 +1,7 @@
 //! A cluster with only IPv6 addresses: for peers, for clients, and in the output of `status`.
 
 use tests::cluster::CALM_TICKS;
-use tests::{Cluster, Ran, host};
+use tests::{Cluster, CommandOutput, host};
 
 #[test]
 fn everything_works_on_ipv6_addresses() {
@@ -18,7 +18,7 @@ fn everything_works_on_ipv6_addresses() {
         let value = format!("written at n{}", number + 1);
         cluster.kvcli_at([number], ["put", "city", &value]).expect_code(0);
         assert_eq!(cluster.kvcli_at([number], ["get", "city"]).expect_code(0).stdout, value.as_bytes());
-        cluster.kvcli_at([number], ["get", "--stale", "city"]).expect_code(0).expect_says(&["as of position"]);
+        cluster.kvcli_at([number], ["get", "--stale", "city"]).expect_code(0).expect_output(&["as of position"]);
         let status = cluster.kvcli_at([number], ["-o", "json", "status"]).expect_code(0);
         let status = tests::Status(serde_json::from_slice(&status.stdout).expect("a document"));
         for node in &cluster.nodes {
@@ -40,7 +40,7 @@ fn everything_works_on_ipv6_addresses() {
     let gone = cluster.nodes[leader].client_addr.clone();
     cluster.kill(leader);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
-    Ran::kvcli(["--endpoints", &gone, "--timeout", "1s", "get", "city"]).expect_code(3).expect_says(&[&gone, "refused"]);
+    CommandOutput::kvcli(["--endpoints", &gone, "--timeout", "1s", "get", "city"]).expect_code(3).expect_output(&[&gone, "refused"]);
     cluster.start_node(leader);
     cluster.wait_healthy();
     cluster.wait_equal();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clerk::{Clerk, Options};
 use tests::client::Client;
-use tests::load::{Account, Told, token};
+use tests::load::{Account, Outcome, token};
 use tests::{Cluster, MaxLog, Sampler, host, wait};
 
 const CLIENTS: usize = 20;
@@ -15,7 +15,13 @@ const SERVERS: usize = 5;
 const LOAD: Duration = Duration::from_millis(500);
 
 /// One client with its own key: half appends, half reads that must return exactly what it has written.
-fn put_then_append_and_get(client: usize, endpoints: &str, mut random: fastrand::Rng, stop: &AtomicBool, done: &AtomicUsize) -> Vec<Told> {
+fn put_then_append_and_get(
+    client: usize,
+    endpoints: &str,
+    mut random: fastrand::Rng,
+    stop: &AtomicBool,
+    done: &AtomicUsize,
+) -> Vec<Outcome> {
     let (mut clerk, key) = (Client::new(endpoints, wait::WAIT_MAX), client.to_string());
     let (mut told, mut expected) = (Vec::new(), String::new());
     clerk.put(&key, "").expect("a put finishes");
@@ -23,7 +29,7 @@ fn put_then_append_and_get(client: usize, endpoints: &str, mut random: fastrand:
         if random.bool() {
             let token = token(client, told.len());
             clerk.append(&key, &token).expect("an append finishes");
-            told.push(Told::Done);
+            told.push(Outcome::Done);
             done.fetch_add(1, Ordering::Relaxed);
             expected += &token;
         } else {
@@ -51,8 +57,8 @@ fn a_thousand_appends_in_sequence(max_log: MaxLog, case: &str) {
     }
     let took = start.elapsed();
     host::report(format!("{case}: {APPENDS} acknowledged appends in sequence, {} us each", took.as_micros() / APPENDS as u128));
-    let value = clerk.get("speed").expect("a read").value.expect("the key is there").value;
-    let account = Account { told: [(0, vec![Told::Done; APPENDS])].into(), longest: Duration::ZERO };
+    let value = clerk.get("speed").expect("a read").value.expect("the key exists").value;
+    let account = Account { told: [(0, vec![Outcome::Done; APPENDS])].into(), longest: Duration::ZERO };
     account.check(0, &value);
     sampler.stop_and_check(&cluster, max_log, case);
 }
@@ -97,11 +103,15 @@ fn k_b5_snapshot_recover_twenty_clients() {
         });
         let mut independent = Client::new(&cluster.endpoints(), wait::WAIT_MAX);
         for client in 0..CLIENTS {
-            let value = independent.get(&client.to_string()).expect("a read").expect("the key is there");
+            let value = independent.get(&client.to_string()).expect("a read").expect("the key exists");
             account.check(client, &value);
         }
-        assert!(account.count(Told::Done) > CLIENTS, "this round exercised nothing");
-        assert_eq!(account.count(Told::Done), account.told.values().map(Vec::len).sum::<usize>(), "every operation finishes by retrying");
+        assert!(account.count(Outcome::Done) > CLIENTS, "this round exercised nothing");
+        assert_eq!(
+            account.count(Outcome::Done),
+            account.told.values().map(Vec::len).sum::<usize>(),
+            "every operation finishes by retrying"
+        );
     }
     cluster.wait_equal();
     sampler.stop_and_check(&cluster, MaxLog::LABS, "K-B5");

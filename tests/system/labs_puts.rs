@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clerk::{Clerk, ClerkError, Expect, Options};
 use tests::versions::{
-    Call, Saw, {self},
+    Call, CallResult, {self},
 };
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, Sampler, host, wait_until};
@@ -36,7 +36,7 @@ fn put_and_get(round: usize, client: usize, endpoints: &str, stop: &AtomicBool, 
         let seen = read.as_ref().map_or(0, |value| value.version);
         let value = read.map(|value| String::from_utf8(value.value).expect("text"));
         assert!(mine.as_ref().is_none_or(|(version, mine)| *version != seen || value.as_ref() == Some(mine)), "{value:?}, not {mine:?}");
-        calls.push(Call { client, began, ended, saw: Saw::Read { version: seen, value } });
+        calls.push(Call { client, began, ended, saw: CallResult::Read { version: seen, value } });
 
         let value = format!("{round} {client} {}", calls.len());
         let expect = if seen == 0 { Expect::Absent } else { Expect::Version(seen) };
@@ -48,11 +48,11 @@ fn put_and_get(round: usize, client: usize, endpoints: &str, stop: &AtomicBool, 
                 assert_eq!(written.version, seen + 1, "a put makes the next version");
                 mine = Some((written.version, value.clone()));
                 done.fetch_add(1, Ordering::Relaxed);
-                Saw::Put { version: written.version, value }
+                CallResult::Put { version: written.version, value }
             }
             Err(ClerkError::NotSwapped { version }) => {
                 refused.fetch_add(1, Ordering::Relaxed);
-                Saw::Refused { expected: seen, found: version }
+                CallResult::Refused { expected: seen, found: version }
             }
             other => panic!("{other:?} is no answer to a conditional put"),
         };
@@ -77,7 +77,7 @@ fn a_thousand_conditional_puts_in_sequence(max_log: MaxLog, case: &str) {
     }
     let took = start.elapsed();
     host::report(format!("{case}: {PUTS} conditional puts in sequence, {} us each", took.as_micros() / u128::from(PUTS)));
-    let reading = clerk.get("speed").expect("a read").value.expect("the key is there");
+    let reading = clerk.get("speed").expect("a read").value.expect("the key exists");
     assert_eq!((reading.version, reading.value), (PUTS, (PUTS - 1).to_string().into_bytes()));
     sampler.stop_and_check(&cluster, max_log, case);
 }
@@ -129,10 +129,10 @@ fn m_k18_snapshot_recover_twenty_clients() {
         calls.extend(of_round);
         let version = versions::check(&calls);
         assert!(version > (CLIENTS * (round + 1)) as u64, "this round exercised nothing");
-        let reading = clerk(&cluster.endpoints()).get(KEY).expect("a read").value.expect("the key is there");
+        let reading = clerk(&cluster.endpoints()).get(KEY).expect("a read").value.expect("the key exists");
         assert_eq!(reading.version, version, "the version of the key is the number of puts that were done");
     }
-    let refused = calls.iter().filter(|call| matches!(call.saw, Saw::Refused { .. })).count();
+    let refused = calls.iter().filter(|call| matches!(call.saw, CallResult::Refused { .. })).count();
     assert!(refused > 0, "no put was refused");
     cluster.wait_equal();
     sampler.stop_and_check(&cluster, MaxLog::LABS, "M-K18");

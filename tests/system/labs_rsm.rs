@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tests::client::{Client, Failed};
-use tests::load::{Account, Told, token};
+use tests::load::{Account, Outcome, token};
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, MaxLog, Sampler, host, wait_for, wait_until};
@@ -49,8 +49,8 @@ fn restart_all(cluster: &mut Cluster) {
 }
 
 fn check_counter(cluster: &Cluster) {
-    let value = Client::new(&cluster.endpoints(), WAIT_MAX).get("counter").expect("a read").expect("the key is there");
-    Account { told: [(0, vec![Told::Done; INCREMENTS + 1])].into(), longest: Duration::ZERO }.check(0, &value);
+    let value = Client::new(&cluster.endpoints(), WAIT_MAX).get("counter").expect("a read").expect("the key exists");
+    Account { told: [(0, vec![Outcome::Done; INCREMENTS + 1])].into(), longest: Duration::ZERO }.check(0, &value);
 }
 
 /// A hundred clients write at the same time, and 20 ms later all servers are killed.
@@ -61,9 +61,9 @@ fn burst_and_shutdown(cluster: &mut Cluster) -> Account {
             .map(|client| {
                 let endpoints = &endpoints;
                 scope.spawn(move || match Client::new(endpoints, BURST_TIMEOUT).append("burst", &token(client, 0)) {
-                    Ok(_) => Told::Done,
-                    Err(Failed::NotDone(_)) => Told::NotDone,
-                    Err(Failed::Unknown(_)) => Told::Unknown,
+                    Ok(_) => Outcome::Done,
+                    Err(Failed::NotDone(_)) => Outcome::NotDone,
+                    Err(Failed::Unknown(_)) => Outcome::Unknown,
                 })
             })
             .collect();

@@ -40,7 +40,7 @@ impl Putter {
     }
 
     fn check(&mut self, versions: &Versions, key: &str, value: &str) {
-        let found = self.clerk.get(key).unwrap_or_else(|error| panic!("get {key}: {error}")).value.expect("the key is there");
+        let found = self.clerk.get(key).unwrap_or_else(|error| panic!("get {key}: {error}")).value.expect("the key exists");
         assert_eq!((String::from_utf8_lossy(&found.value).as_ref(), found.version), (value, versions[key]), "{key}");
     }
 }

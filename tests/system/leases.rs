@@ -97,9 +97,12 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
     assert!(json(&cluster, &["get", "web/2"]).get("lease").is_none());
 
     for args in [&["lease", "keep", lease][..], &["lease", "revoke", lease], &["put", "--lease", lease, "k", "v"]] {
-        cluster.kvcli(args).expect_code(1).expect_says(&["no such lease, or it has ended"]);
+        cluster.kvcli(args).expect_code(1).expect_output(&["no such lease, or it has ended"]);
     }
-    cluster.kvcli_reading(format!("put a 1\nput b 2 lease {lease}\n").as_bytes(), ["txn"]).expect_code(1).expect_says(&["line 2 (put b)"]);
+    cluster
+        .kvcli_reading(format!("put a 1\nput b 2 lease {lease}\n").as_bytes(), ["txn"])
+        .expect_code(1)
+        .expect_output(&["line 2 (put b)"]);
     assert!(!exists(&cluster, "a"));
     for (args, why) in [
         (&["lease", "grant", "0s"][..], "not a valid timeout"),
@@ -109,8 +112,8 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
         (&["put", "--ttl=5s", "--lease=7", "k", "v"], "cannot be used with"),
         (&["lease", "keep", "zero"], "is a number"),
     ] {
-        cluster.kvcli(args).expect_code(2).expect_says(&[why]);
+        cluster.kvcli(args).expect_code(2).expect_output(&[why]);
     }
     cluster.kvcli(["lease", "grant", "1y"]).expect_code(0);
-    cluster.kvcli_reading(b"put a 1 ttl 1s\nput b 2 ttl 2s\n", ["txn"]).expect_code(6).expect_says(&["have different TTLs"]);
+    cluster.kvcli_reading(b"put a 1 ttl 1s\nput b 2 ttl 2s\n", ["txn"]).expect_code(6).expect_output(&["have different TTLs"]);
 }

@@ -15,7 +15,7 @@ use tests::disk::SmallDisk;
 use tests::raw::Raw;
 use tests::values::{value, value_lines};
 use tests::wait::{WAIT_MAX, let_pass, repeat};
-use tests::{Cluster, Ran, host, wait_until};
+use tests::{Cluster, CommandOutput, host, wait_until};
 use wire::{BusyReason, CallId, Op, Reply, Request, Scan, SessionId, Watch};
 
 /// Writes values of this length to numbered keys until one is refused. Returns the number of successful puts and the message of the refusal.
@@ -54,7 +54,7 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     cluster.kvcli(["append", "k00000", ""]).expect_code(0);
     let more = "more".repeat(LEN / 4);
     for command in [&["put", "k00000", &more][..], &["append", "k00000", &more], &["cas", "new", "--absent", &more]] {
-        cluster.kvcli(command).expect_code(3).expect_says(&["--max-data-bytes", "deletes still work"]);
+        cluster.kvcli(command).expect_code(3).expect_output(&["--max-data-bytes", "deletes still work"]);
     }
     expect_all(&mut client, "k", count, LEN);
     cluster.wait_equal();
@@ -70,7 +70,7 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     let again = cluster.status();
     assert_eq!(again.number("n1", "data_bytes"), full.number("n1", "data_bytes"));
     expect_all(&mut client, "k", count, LEN);
-    cluster.kvcli(["put", "another", "v"]).expect_code(3).expect_says(&["--max-data-bytes"]);
+    cluster.kvcli(["put", "another", "v"]).expect_code(3).expect_output(&["--max-data-bytes"]);
     for number in 1..count {
         cluster.kvcli(["delete", "--must-exist", &format!("k{number:05}")]).expect_code(0);
     }
@@ -91,7 +91,7 @@ fn a_node_refuses_writes_before_its_memory_is_exhausted() {
     assert!(cluster.log(0).contains("keys and values may take 64.0 MiB, a quarter, of 256.0 MiB"), "{}", cluster.log(0));
     let small: Vec<u8> = (0..20_000).flat_map(|number| format!("{number}\t{number}\n").into_bytes()).collect();
     cluster.kvcli_reading(&small, ["load"]).expect_code(0);
-    let ran = cluster.kvcli_reading(&value_lines(1000, 64 << 10), ["load"]).expect_code(3).expect_says(&["--max-data-bytes"]);
+    let ran = cluster.kvcli_reading(&value_lines(1000, 64 << 10), ["load"]).expect_code(3).expect_output(&["--max-data-bytes"]);
     let done = ran.stderr.lines().find_map(|line| line.split_once(" lines done")?.0.parse().ok()).expect("an account");
     cluster.kill(0);
     cluster.start_all();
@@ -117,7 +117,7 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
     cluster.start_all();
     cluster.wait_healthy();
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
-    client.put("before", "all this").expect("there is room");
+    client.put("before", "all this").expect("enough space");
     cluster.kvcli(["put", "--ttl=15s", "leased", "v"]).expect_code(0);
     disk.fill_but(1 << 20);
     let (count, why) = put_until_refused(&mut client, "k", LEN);
@@ -126,7 +126,7 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
     assert_eq!(client.get("leased").expect("a read"), Some(b"v".to_vec()), "its owner could not renew the lease");
     let pid = cluster.pid(0);
     for command in [&["put", "k", "v"][..], &["append", "k", "v"], &["delete", "k00000"]] {
-        cluster.kvcli(command).expect_code(3).expect_says(&["disk full"]);
+        cluster.kvcli(command).expect_code(3).expect_output(&["disk full"]);
     }
     expect_all(&mut client, "k", count, LEN);
     assert_eq!(cluster.log(0).matches("the disk is full").count(), 1, "one line\n{}", cluster.log(0));
@@ -166,7 +166,7 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
         let first = random.usize(0..200);
         let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
         for number in 0..first {
-            client.put(&format!("first{number:05}"), value(number, 4 << 10)).expect("there is room");
+            client.put(&format!("first{number:05}"), value(number, 4 << 10)).expect("enough space");
         }
         disk.fill_but(random.u64(0..4 << 20));
         // 64 lines are pending at once, and one save may contain all of them.
@@ -180,7 +180,7 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
             if cluster.log(0).contains("the disk is full") { Ok(ran) } else { Err(ran) }
         });
         // Accepted writes that cannot be saved wait for space: their outcome is unknown until then. The others are refused.
-        let ran = if ran.code == 3 { ran.expect_says(&["disk full"]) } else { ran };
+        let ran = if ran.code == 3 { ran.expect_output(&["disk full"]) } else { ran };
         host::report(format!("round {round}: {done} values of {len} bytes behind {first} of 4 KiB, then {}", ran.code));
         expect_all(&mut client, "k", done, len);
         expect_all(&mut client, "first", first, 4 << 10);
@@ -316,7 +316,7 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
     let file = cluster.path().join("large");
     std::fs::write(&file, vec![b'x'; 1 << 20]).expect("a file");
     let args = ["--timeout".as_ref(), "2s".as_ref(), "put".as_ref(), "one more".as_ref(), "--file".as_ref(), file.as_os_str()];
-    Ran::until(3, &["busy: too many bytes wait for a majority"], &[4], || cluster.kvcli_at([leader], args));
+    CommandOutput::until(3, &["busy: too many bytes wait for a majority"], &[4], || cluster.kvcli_at([leader], args));
 
     resume_all_but(&mut cluster, leader);
     let mut done = Vec::new();
@@ -365,7 +365,7 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     assert!(is_full, "{}", cluster.log(leader));
     for command in [&["put", "k", "another"][..], &["get", "k"], &["scan"], &["delete", "k"]] {
         let args = || ["--timeout", "500ms"].into_iter().chain(command.iter().copied());
-        Ran::until(3, &["busy: too many requests are waiting"], &[4], || cluster.kvcli_at([leader], args()));
+        CommandOutput::until(3, &["busy: too many requests are waiting"], &[4], || cluster.kvcli_at([leader], args()));
     }
     resume_all_but(&mut cluster, leader);
     let mut served = 0;
@@ -387,7 +387,7 @@ fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
     let cluster = Cluster::start(1);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for number in 0..4 {
-        client.put(&format!("k{number:05}"), value(number, 200_000)).expect("there is room");
+        client.put(&format!("k{number:05}"), value(number, 200_000)).expect("enough space");
     }
     let scan = Request::Scan(Scan { stale: false, keys_only: false, from: b"", to: None, limit: None });
     // Eight scans each, because a single client gets *busy* at its ninth.
@@ -407,7 +407,7 @@ fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
         })
         .collect();
     assert_eq!(busy, 1 + 8, "of the first client, and of the one beyond the last");
-    Ran::until(3, &["busy"], &[], || cluster.kvcli(["--timeout", "500ms", "dump"]));
+    CommandOutput::until(3, &["busy"], &[], || cluster.kvcli(["--timeout", "500ms", "dump"]));
     cluster.kvcli(["get", "k00000"]).expect_code(0);
     drop(raws);
     assert!(cluster.kvcli(["dump"]).expect_code(0).stdout.len() > 800_000);

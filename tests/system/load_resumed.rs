@@ -8,7 +8,7 @@ use std::thread;
 use tests::lossy::Proxies;
 use tests::status::Status;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, host, wait_until};
+use tests::{Cluster, CommandOutput, host, wait_until};
 
 use crate::resumed::{finish_line, paste};
 
@@ -29,13 +29,19 @@ fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
 }
 
 /// A load that was interrupted by `stop` and left lines unknown. If it was too fast for that, `stop` undoes its work, and another load begins.
-fn unfinished(cluster: &mut Cluster, endpoints: &str, path: &Path, timeout: &str, mut stop: impl FnMut(&mut Cluster, bool)) -> Ran {
+fn unfinished(
+    cluster: &mut Cluster,
+    endpoints: &str,
+    path: &Path,
+    timeout: &str,
+    mut stop: impl FnMut(&mut Cluster, bool),
+) -> CommandOutput {
     for _ in 0..20 {
         let applied = |status: &Status| cluster.nodes.iter().filter_map(|node| status.number(&node.name, "applied_index")).max();
         let enough = applied(&cluster.status()).map(|before| before + KEYS as u64);
         let mut command = cluster.kvcli_command(endpoints, ["load", "--timeout", timeout]);
         command.arg(path);
-        let load = thread::spawn(|| Ran::run(command, b""));
+        let load = thread::spawn(|| CommandOutput::run(command, b""));
         wait_until("every key was written, or the load has ended", WAIT_MAX, || {
             load.is_finished() || cluster.try_status().is_ok_and(|status| applied(&status) >= enough)
         });
@@ -61,7 +67,7 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    Ran::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
+    CommandOutput::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
     let (path, loaded) = file(&cluster);
     let ran = unfinished(&mut cluster, &proxies.endpoints, &path, "1s", |_, stop| proxies.hold_requests(stop));
     proxies.hold_requests(false);
@@ -81,12 +87,12 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
 
 /// When the leader that was paused during a load is resumed.
 #[derive(Clone, Copy, PartialEq)]
-enum Wakes {
+enum ResumeTime {
     BeforeTheNextLoad,
     BehindTheNextLoad,
 }
 
-fn under_a_stopped_leader(wakes: Wakes) {
+fn under_a_stopped_leader(wakes: ResumeTime) {
     let mut cluster = Cluster::start(3);
     let (path, loaded) = file(&cluster);
     let endpoints = cluster.endpoints();
@@ -99,11 +105,11 @@ fn under_a_stopped_leader(wakes: Wakes) {
             cluster.resume(leader);
         }
     });
-    if wakes == Wakes::BeforeTheNextLoad {
+    if wakes == ResumeTime::BeforeTheNextLoad {
         cluster.resume(leader);
     }
     paste(&finish_line(&ran)).expect_code(0);
-    if wakes == Wakes::BehindTheNextLoad {
+    if wakes == ResumeTime::BehindTheNextLoad {
         assert_ne!(cluster.leader(), leader, "it was asleep");
         cluster.resume(leader);
     }
@@ -115,10 +121,10 @@ fn under_a_stopped_leader(wakes: Wakes) {
 
 #[test]
 fn a_load_is_resumed_after_its_paused_leader_was_resumed() {
-    under_a_stopped_leader(Wakes::BeforeTheNextLoad);
+    under_a_stopped_leader(ResumeTime::BeforeTheNextLoad);
 }
 
 #[test]
 fn a_load_is_resumed_with_another_leader_before_the_paused_one_returns() {
-    under_a_stopped_leader(Wakes::BehindTheNextLoad);
+    under_a_stopped_leader(ResumeTime::BehindTheNextLoad);
 }

@@ -30,8 +30,8 @@ fn a_command_runs_with_the_lock_and_its_exit_code_is_returned() {
     cluster.kvcli(["lock", "a b", "--", "sh", "-c", "test $KV_LOCK_TOKEN -gt 0 && exit 9"]).expect_code(9);
     assert_eq!(list(), "", "it is given back");
     let (holder, token) = start(&cluster, &["a b"]);
-    cluster.kvcli(["lock", "a b", "--wait=0s", "--", "false"]).expect_code(1).expect_says(&["held by others", &token]);
-    cluster.kvcli(["lock", "a b", "--shared", "--wait=0s", "--", "false"]).expect_code(1).expect_says(&["held by others"]);
+    cluster.kvcli(["lock", "a b", "--wait=0s", "--", "false"]).expect_code(1).expect_output(&["held by others", &token]);
+    cluster.kvcli(["lock", "a b", "--shared", "--wait=0s", "--", "false"]).expect_code(1).expect_output(&["held by others"]);
     assert!(list().starts_with(&format!("a b\t{token}\theld\texclusive\t")), "{}", list());
     process::signal(&holder, Signal::SIGTERM);
     assert_eq!(code(holder), Some(143));
@@ -41,11 +41,11 @@ fn a_command_runs_with_the_lock_and_its_exit_code_is_returned() {
         process::signal(&holder, Signal::SIGINT);
         assert_eq!(code(holder), Some(130));
     }
-    cluster.kvcli(["lock", "x", "--", "/no/such/program"]).expect_code(127).expect_says(&["cannot run"]);
-    cluster.kvcli(["lock", "x", "--ttl=500ms"]).expect_code(2).expect_says(&["at least 1s"]);
-    cluster.kvcli(["lock", "x", "--ttl=200000h", "--", "true"]).expect_code(2).expect_says(&["ten years"]);
+    cluster.kvcli(["lock", "x", "--", "/no/such/program"]).expect_code(127).expect_output(&["cannot run"]);
+    cluster.kvcli(["lock", "x", "--ttl=500ms"]).expect_code(2).expect_output(&["at least 1s"]);
+    cluster.kvcli(["lock", "x", "--ttl=200000h", "--", "true"]).expect_code(2).expect_output(&["ten years"]);
     cluster.kvcli(["lock"]).expect_code(2);
-    cluster.kvcli(["lock", "x", "--"]).expect_code(2).expect_says(&["no command"]);
+    cluster.kvcli(["lock", "x", "--"]).expect_code(2).expect_output(&["no command"]);
     assert_eq!(list(), "");
 }
 
@@ -54,7 +54,7 @@ fn clients_that_wait_for_each_other_are_told_who_holds_what() {
     let cluster = Cluster::start(1);
     let holders = ["a", "b"].map(|name| start(&cluster, &[name]));
     for (name, (_, token)) in ["a", "b"].into_iter().zip(&holders) {
-        cluster.kvcli(["lock", name, "--wait=100ms", "--", "true"]).expect_code(1).expect_says(&["held by others", token]);
+        cluster.kvcli(["lock", name, "--wait=100ms", "--", "true"]).expect_code(1).expect_output(&["held by others", token]);
     }
     for (holder, _) in holders {
         process::signal(&holder, Signal::SIGTERM);
@@ -84,7 +84,7 @@ fn a_paused_holder_loses_the_lock_and_can_write_nothing_under_it() {
     process::signal(&paused, Signal::SIGSTOP);
     let (next, later) = start(&cluster, &["l"]);
     assert!(token.parse::<u64>().expect("a number") < later.parse().expect("a number"));
-    write("2").expect_code(1).expect_says(&["check-lock l", "does not hold"]);
+    write("2").expect_code(1).expect_output(&["check-lock l", "does not hold"]);
     process::signal(&paused, Signal::SIGCONT);
     assert_eq!(code(paused), Some(143), "its command was stopped meanwhile");
     process::signal(&next, Signal::SIGTERM);

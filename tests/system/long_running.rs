@@ -8,7 +8,7 @@ use clerk::{CacheOptions, Clerk, ClerkError, Options, Tls, Update, WatchOptions}
 use launcher::Node;
 use nix::sys::signal::Signal;
 use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, Ran, place, process, programs, wait_until};
+use tests::{Cluster, CommandOutput, place, process, programs, wait_until};
 
 use crate::tls::Secure;
 
@@ -17,7 +17,7 @@ const TTL: Duration = Duration::from_secs(30);
 fn admin(cluster: &Cluster, line: &str) {
     let mut command = cluster.kvcli_command(&cluster.endpoints(), line.split(' '));
     command.current_dir(cluster.path());
-    Ran::run(command, b"").expect_code(0);
+    CommandOutput::run(command, b"").expect_code(0);
 }
 
 fn add_member(secure: &mut Secure, name: &str) {
@@ -28,7 +28,7 @@ fn add_member(secure: &mut Secure, name: &str) {
     admin(cluster, &format!("member add {name}={peer_addr}"));
     let mut node = Node::new(&programs::kvnode(), cluster.path(), name, client_addr, peer_addr);
     let (dir, leader) = (node.data_dir.display().to_string(), &cluster.nodes[cluster.leader()].peer_addr);
-    Ran::kvnode(["init", "--data-dir", &dir, "--name", name, "--join", leader, &tls]).expect_code(0);
+    CommandOutput::kvnode(["init", "--data-dir", &dir, "--name", name, "--join", leader, &tls]).expect_code(0);
     node.run_args.push(tls);
     cluster.nodes.push(node);
     cluster.start_all();
@@ -157,7 +157,7 @@ fn writes_and_status_work_where_the_announced_addresses_are_unreachable() {
     cluster.wait_healthy();
     let balancer = balancer(&cluster);
     for line in ["put a 1", "put b 2", "put c 3", "wait --all"] {
-        Ran::run(cluster.kvcli_command(&balancer, line.split(' ')), b"").expect_code(0);
+        CommandOutput::run(cluster.kvcli_command(&balancer, line.split(' ')), b"").expect_code(0);
     }
     wait_until("one node alone shows that the cluster serves", WAIT_MAX, || {
         cluster.kvcli_at([0], ["status", "-o", "table"]).stdout.starts_with(b"partial: the cluster serves, but only 1/3")
@@ -170,12 +170,12 @@ fn missing_credentials_and_wrong_addresses_are_named_once_and_not_called_safe_to
     secure.cluster.start_all();
     secure.cluster.kvcli([&secure.all_in_one("client-alice"), "wait", "--all"]).expect_code(0);
     for line in ["status", "doctor", "member list", "wait", "get k", "lock l", "watch"] {
-        let ran = Ran::until(5, &[], &[3], || secure.cluster.kvcli(line.split(' ')));
+        let ran = CommandOutput::until(5, &[], &[3], || secure.cluster.kvcli(line.split(' ')));
         assert!(ran.stdout.is_empty() && ran.stderr.matches("--tls").count() == 1 && !ran.stderr.contains("retry"), "{ran}");
     }
     let mut plain = Cluster::prepare(1);
     plain.serve_http();
     plain.start_all();
-    Ran::kvcli(["--endpoints", &plain.http_addr(0), "get", "k"]).expect_code(5).expect_says(&["speaks HTTP"]);
-    Ran::kvcli(["--endpoints", "http://127.0.0.1:7117", "get", "k"]).expect_code(2).expect_says(&["leave out http://"]);
+    CommandOutput::kvcli(["--endpoints", &plain.http_addr(0), "get", "k"]).expect_code(5).expect_output(&["speaks HTTP"]);
+    CommandOutput::kvcli(["--endpoints", "http://127.0.0.1:7117", "get", "k"]).expect_code(2).expect_output(&["leave out http://"]);
 }

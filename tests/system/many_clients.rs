@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft::Index;
-use tests::crowd::Crowd;
+use tests::crowd::IdleClients;
 use tests::process::memory_kib;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, let_pass};
@@ -93,7 +93,7 @@ fn all_of_4_000_idle_connections_still_work_and_their_memory_is_released() {
     }
     let cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
-    let mut crowd = Crowd::at(&cluster, leader, 4_000);
+    let mut crowd = IdleClients::at(&cluster, leader, 4_000);
     host::report(format!("4000 connections: the node's resident memory grew by {} KiB", crowd.grown_kib));
     // Longer than the time limit for a handshake. `cargo xtask soak` waits a minute.
     let_pass(Duration::from_secs(6));

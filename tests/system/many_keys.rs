@@ -8,7 +8,7 @@ use std::thread;
 use clerk::{Clerk, ClerkError, Expect, Op, Options, Range};
 use tests::dumps::Dumps;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, host, process, wait_until};
+use tests::{Cluster, CommandOutput, host, process, wait_until};
 
 fn clerk(cluster: &Cluster) -> Clerk {
     let endpoints = cluster.endpoints();
@@ -126,7 +126,7 @@ fn a_file_of_json_lines_survives_load_and_dump_in_either_form() {
     // The last line without a line feed, as some editors leave it.
     std::fs::write(&file, JSON_LINES.map(|(line, _)| line).join("\n")).expect("a file");
     let ran = from.kvcli(["load", file.to_str().expect("text")]).expect_code(0);
-    ran.expect_says(&["12 lines in "]);
+    ran.expect_output(&["12 lines in "]);
 
     let mut expected = JSON_LINES.map(|(_, line)| [line, b"\n"].concat());
     let dumped = dump(&from);
@@ -158,7 +158,7 @@ fn a_file_of_json_lines_survives_load_and_dump_in_either_form() {
     ] {
         let input = format!("before\t{reason}\n{line}\nbehind\tnothing\n");
         let ran = tabs.kvcli_reading(input.as_bytes(), ["load"]).expect_code(2);
-        ran.expect_says(&["line 2", reason, "1 lines done, resume with --from-line 2"]);
+        ran.expect_output(&["line 2", reason, "1 lines done, resume with --from-line 2"]);
         assert_eq!(tabs.kvcli(["get", "before"]).expect_code(0).stdout, reason.as_bytes());
         tabs.kvcli(["get", "behind"]).expect_code(1);
     }
@@ -166,7 +166,7 @@ fn a_file_of_json_lines_survives_load_and_dump_in_either_form() {
 
 /// One increment with `cas` by separate processes, repeated until it succeeds.
 fn increment(cluster: &str) {
-    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", cluster, "--timeout", "10s"], args].concat());
+    let kvcli = |args: &[&str]| CommandOutput::kvcli([&["--endpoints", cluster, "--timeout", "10s"], args].concat());
     loop {
         let read = kvcli(&["get", "-o", "json", "counter"]).expect_one_of(&[0, 3]);
         let Ok(found) = serde_json::from_slice::<serde_json::Value>(&read.stdout) else { continue };
@@ -236,9 +236,9 @@ fn without_a_majority_a_stale_read_works_and_reports_its_age() {
     (0..3).filter(|number| *number != follower).for_each(|number| cluster.pause(number));
     cluster.kvcli_at([follower], ["--timeout", "1s", "get", "7"]).expect_code(3);
     cluster.kvcli_at([follower], ["--timeout", "1s", "scan"]).expect_code(3);
-    let value = cluster.kvcli_at([follower], ["get", "--stale", "7"]).expect_code(0).expect_says(&["as of position", "leader"]);
+    let value = cluster.kvcli_at([follower], ["get", "--stale", "7"]).expect_code(0).expect_output(&["as of position", "leader"]);
     assert_eq!(value.stdout, [b'v'; 200]);
-    let dumped = cluster.kvcli_at([follower], ["dump", "--stale"]).expect_code(0).expect_says(&["5000 keys as of position"]);
+    let dumped = cluster.kvcli_at([follower], ["dump", "--stale"]).expect_code(0).expect_output(&["5000 keys as of position"]);
     assert!(dumped.stdout == all, "all of it, page by page");
 }
 
@@ -290,8 +290,8 @@ fn the_keys_of_a_prefix_are_deleted_at_one_position() {
         assert_eq!(printed(&["delete", "--prefix", "old/"]), "0\n");
         readers.into_iter().for_each(|reader| reader.join().expect("it has read all or none"));
     });
-    cluster.kvcli(["delete", "--prefix", "old/", "--must-exist"]).expect_code(1).expect_says(&["no such keys: old/"]);
-    cluster.kvcli(["delete", "--prefix="]).expect_code(2).expect_says(&["kvcli delete --all"]);
+    cluster.kvcli(["delete", "--prefix", "old/", "--must-exist"]).expect_code(1).expect_output(&["no such keys: old/"]);
+    cluster.kvcli(["delete", "--prefix="]).expect_code(2).expect_output(&["kvcli delete --all"]);
     assert_eq!(dump(&cluster), b"older\tstays\n");
     assert_eq!(cluster.kvcli(["delete", "--all"]).expect_code(0).stdout, b"1\n");
     cluster.wait_equal();

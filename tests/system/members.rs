@@ -6,7 +6,7 @@ use launcher::{Node, spawn};
 use serde_json::Value;
 use tests::load::Load;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, Ran, place, programs};
+use tests::{Cluster, CommandOutput, place, programs};
 
 /// Runs `kvcli member` with these arguments and a new member of this name, and then the two commands that it prints. Returns the number of the node.
 pub(crate) fn join(cluster: &mut Cluster, args: &[&str], name: &str) -> usize {
@@ -22,7 +22,7 @@ pub(crate) fn join(cluster: &mut Cluster, args: &[&str], name: &str) -> usize {
         command.args(["-ec", line]).current_dir(cluster.path()).env("PATH", format!("{programs}:/usr/bin:/bin"));
         command
     };
-    Ran::run(shell(init), b"").expect_code(0);
+    CommandOutput::run(shell(init), b"").expect_code(0);
     let command = shell(&format!("exec {run} {}", cluster.run_args.join(" ")));
     let mut node = Node::new(&programs::kvnode(), cluster.path(), name, client_addr, peer_addr);
     node.start(command, spawn).expect("a shell starts");
@@ -69,9 +69,9 @@ fn a_member_with_a_wiped_disk_joins_after_member_replace() {
     cluster.start_node(2);
     let advice = "kvcli member replace ";
     wait_until("it is told what to do", WAIT_MAX, || cluster.log(2).contains(advice));
-    Ran::until(3, &["may not vote", advice], &[3], || cluster.kvcli_at([2], ["--timeout", "1s", "get", "k"]));
+    CommandOutput::until(3, &["may not vote", advice], &[3], || cluster.kvcli_at([2], ["--timeout", "1s", "get", "k"]));
     let log = cluster.log(2);
-    let words: Vec<&str> = log.split_once(advice).expect("it is there").1.split_whitespace().take(2).collect();
+    let words: Vec<&str> = log.split_once(advice).expect("it exists").1.split_whitespace().take(2).collect();
     cluster.kvcli(["member", "replace"].iter().chain(&words)).expect_code(0);
     wait_for_voters(&cluster, &["n1", "n2", "n3"]);
 }
@@ -163,7 +163,7 @@ fn an_invalid_change_or_one_that_loses_the_quorum_is_refused_with_a_reason() {
     refused(&cluster, &["remove", "n9"], "no member is called n9");
     let dir = cluster.path().join("n1");
     let join = |name: &str, dir: &std::path::Path| {
-        Ran::kvnode(["init", "--name", name, "--join", &taken, "--data-dir", &dir.display().to_string()])
+        CommandOutput::kvnode(["init", "--name", name, "--join", &taken, "--data-dir", &dir.display().to_string()])
     };
     for (ran, words) in [(join("n9", &cluster.path().join("n9")), "kvcli member add n9="), (join("n9", &dir), "holds the data of n1")] {
         assert!(ran.code == 78 && ran.stderr.contains(words), "{ran}");

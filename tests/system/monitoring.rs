@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, host, place, process, programs, wait_for};
+use tests::{Cluster, CommandOutput, host, place, process, programs, wait_for};
 
 #[test]
 fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
@@ -31,7 +31,7 @@ fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
     let ask = |path: &str| -> Result<Value, String> {
         let mut command = programs::command("curl");
         command.args(["--silent", "--max-time", "60"]).arg(format!("http://{address}/api/v1/{path}"));
-        serde_json::from_slice::<Value>(&Ran::run(command, b"").stdout)
+        serde_json::from_slice::<Value>(&CommandOutput::run(command, b"").stdout)
             .map(|answer| answer["data"].clone())
             .map_err(|error| error.to_string())
     };
@@ -50,7 +50,7 @@ fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
         let mut command = programs::command("curl");
         command.args(["--silent", "--max-time", "60", "--get", "--data-urlencode", &format!("query={query}")]);
         command.arg(format!("http://{address}/api/v1/query"));
-        let ran = Ran::run(command, b"");
+        let ran = CommandOutput::run(command, b"");
         assert!(String::from_utf8_lossy(&ran.stdout).contains("\"status\":\"success\""), "{query}: {ran}");
     }
     cluster.kill(2);
@@ -76,7 +76,7 @@ fn the_right_alerts_fire_in_each_incident() {
     }
     let mut promtool = programs::command("promtool");
     promtool.args(["test", "rules", concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring/alerts.test.yml")]);
-    Ran::run(promtool, b"").expect_code(0);
+    CommandOutput::run(promtool, b"").expect_code(0);
 }
 
 /// All queries of a dashboard, as Grafana sends them.

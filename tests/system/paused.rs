@@ -5,7 +5,7 @@ use std::time::Duration;
 use tests::Cluster;
 use tests::client::Client;
 use tests::cluster::CALM_TICKS;
-use tests::load::{Load, Told};
+use tests::load::{Load, Outcome};
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, let_pass};
 use wire::{Reply, Request};
@@ -43,9 +43,9 @@ fn a_leader_paused_for_5_s_under_load_answers_nothing_stale() {
     let account = load.stop();
     let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
     for client in account.told.keys() {
-        account.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key is there"));
+        account.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"));
     }
-    assert!(account.count(Told::Done) > 0);
+    assert!(account.count(Outcome::Done) > 0);
     cluster.wait_healthy();
     cluster.wait_equal();
 }

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Ran, host, process, programs};
+use tests::{CommandOutput, host, process, programs};
 
 use crate::tls::Secure;
 
@@ -77,7 +77,7 @@ fn check(has_tls: bool) {
         for (client, args) in [("/usr/bin/python3", &["-c", PYTHON][..]), ("node", &["--input-type=module", "-e", NODE])] {
             let mut command = programs::command(client);
             command.args(args).arg(format!("http://{ip}:{port}")).arg(token.trim()).env("no_proxy", "*");
-            Ran::run(command, b"").expect_code(0);
+            CommandOutput::run(command, b"").expect_code(0);
         }
         proxy.kill().and_then(|()| proxy.wait()).expect("it ends");
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, Ran, wait_until};
+use tests::{Cluster, CommandOutput, wait_until};
 
 #[test]
 fn with_two_of_three_down_writes_end_in_time_and_never_with_0() {
@@ -45,7 +45,7 @@ fn a_cluster_serves_no_request_before_all_initial_members_have_connected() {
         let ran = cluster.kvcli(["--timeout", "2s", "status"]);
         ran.code == 1 && format!("{ran}").contains("n3") && format!("{ran}").contains("forming")
     });
-    Ran::until(3, &["n3"], &[4], || cluster.kvcli(["--timeout", "1s", "put", "k", "v"]));
+    CommandOutput::until(3, &["n3"], &[4], || cluster.kvcli(["--timeout", "1s", "put", "k", "v"]));
     cluster.start_node(2);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
 }

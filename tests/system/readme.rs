@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use nix::sys::signal::Signal;
-use tests::cli::{LONG_TIMEOUT, Ran, kvcli_command};
+use tests::cli::{CommandOutput, LONG_TIMEOUT, kvcli_command};
 use tests::{Cluster, host, place, process, programs, wait_for};
 
 /// Everything below a directory.
@@ -17,7 +17,7 @@ fn a_demo_without_a_terminal_checks_its_result_and_leaves_nothing() {
     let dir = place::directory();
     let mut command = kvcli_command(["demo"]);
     command.env("TMPDIR", dir.path());
-    let ran = Ran::run(command, b"").expect_code(0);
+    let ran = CommandOutput::run(command, b"").expect_code(0);
     let text = String::from_utf8_lossy(&ran.stdout);
     for words in ["n1", "n2", "n3", "leads after", "0 lost, 0 doubled", "stopped; nothing left"] {
         assert!(text.contains(words), "no {words:?} in\n{text}");
@@ -57,8 +57,8 @@ fn kvnode_dev_starts_one_node_that_serves_at_once_and_stops_with_0() {
     command.args(["dev", "--listen-client", &address]).env("TMPDIR", dir.path());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut node = process::spawn(command).expect("it starts");
-    Ran::kvcli(["--endpoints", &address, "put", "k", "v"]).expect_code(0);
-    assert_eq!(Ran::kvcli(["--endpoints", &address, "get", "k"]).expect_code(0).stdout, b"v");
+    CommandOutput::kvcli(["--endpoints", &address, "put", "k", "v"]).expect_code(0);
+    assert_eq!(CommandOutput::kvcli(["--endpoints", &address, "get", "k"]).expect_code(0).stdout, b"v");
     process::signal(&node, Signal::SIGTERM);
     assert_eq!(node.wait().expect("it ends").code(), Some(0));
     assert_eq!(left_in(dir.path()), Vec::<PathBuf>::new(), "its directory was temporary");
@@ -134,7 +134,7 @@ fn the_commands_of_the_readme_for_three_nodes_work() {
 }
 
 /// Runs the commands of a page in one shell; they must succeed and leave no process. They get a free address, because a real node may use that of the page.
-fn run_commands(commands: &str) -> Ran {
+fn run_commands(commands: &str) -> CommandOutput {
     let (address, dir) = (place::loopback(), place::directory());
     let commands = commands.replace("127.0.0.1", &address.to_string());
     let script = format!("set -eux\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
@@ -143,7 +143,7 @@ fn run_commands(commands: &str) -> Ran {
     let mut command = programs::command("bash");
     command.args(["-c", &script]).current_dir(dir.path());
     command.env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", format!("{address}:{}", place::CLIENT_PORT));
-    let ran = Ran::run(command, b"").expect_code(0);
+    let ran = CommandOutput::run(command, b"").expect_code(0);
     assert!(!running_with(dir.path()), "{ran}");
     ran
 }
@@ -164,7 +164,7 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let certs = dir.path().join("certs");
     let mut make = programs::command(programs::kvnode());
     make.args(["certs", "init", "--cluster", &member, "--certs-dir"]).arg(&certs);
-    Ran::run(make, b"").expect_code(0);
+    CommandOutput::run(make, b"").expect_code(0);
     let environment = format!("{environment} KVNODE_TLS={0} KVCLI_TLS={0}", certs.join("node-n1.pem").display());
     let command = |words: &[String]| {
         let program = words[0].strip_prefix("/usr/bin/").expect("where the image has its programs");
@@ -178,21 +178,21 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     std::fs::create_dir(&data).expect("the volume");
     let mut init = command(&init);
     init.arg("--admin-token-file").arg(dir.path().join("token")); // then the node's own certificate may read no key
-    Ran::run(init, b"").expect_code(0);
+    CommandOutput::run(init, b"").expect_code(0);
     let is_healthy = || command(&words("HEALTHCHECK --start-period=5m CMD "));
-    Ran::run(is_healthy(), b"").expect_code(3);
+    CommandOutput::run(is_healthy(), b"").expect_code(3);
     let check = [&node[..], &["config", "check"].map(str::to_owned)].concat();
     let client_addr = format!("{address}:{}", place::CLIENT_PORT);
     let mut check = command(&check);
     check.env("KVNODE_ADVERTISE_CLIENT", &client_addr);
-    Ran::run(check, b"").expect_code(0);
+    CommandOutput::run(check, b"").expect_code(0);
     // Other tests use the port, too.
     let mut run = command(&[&node[..], &words("CMD ")].concat());
     run.env("KVNODE_LISTEN_CLIENT", client_addr);
     run.stdout(Stdio::null()).stderr(Stdio::null());
     let mut node = process::spawn(run).expect("it starts");
     wait_for("it is healthy", tests::wait::WAIT_MAX, || {
-        let ran = Ran::run(is_healthy(), b"");
+        let ran = CommandOutput::run(is_healthy(), b"");
         if ran.code == 0 { Ok(()) } else { Err(ran) }
     });
     process::signal(&node, Signal::SIGTERM);
@@ -216,7 +216,7 @@ fn systemd_accepts_the_unit_file() {
     // The manual page that it names is installed with it.
     command.args(["verify", "--man=no"]).arg(dir.path().join("kvnode@n1.service"));
     std::fs::rename(&copy, dir.path().join("kvnode@n1.service")).expect("an instance");
-    let ran = Ran::run(command, b"").expect_code(0);
+    let ran = CommandOutput::run(command, b"").expect_code(0);
     assert!(!ran.stderr.contains("kvnode@"), "{ran}");
 }
 
@@ -228,5 +228,5 @@ fn systemd_rates_the_exposure_of_the_unit_at_most_1_1() {
     let unit = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/systemd/kvnode@.service");
     let mut command = programs::command("systemd-analyze");
     command.args(["security", "--offline=true", "--threshold=11", unit]);
-    Ran::run(command, b"").expect_code(0);
+    CommandOutput::run(command, b"").expect_code(0);
 }

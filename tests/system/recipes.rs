@@ -1,6 +1,6 @@
 //! The scripts of docs/guide/recipes.md.
 
-use tests::cli::{LONG_TIMEOUT, Ran};
+use tests::cli::{CommandOutput, LONG_TIMEOUT};
 use tests::{Cluster, place, programs};
 
 /// Runs the script under this heading, and then some commands that wait for its effect; returns what it has written, which they find in `output`.
@@ -17,7 +17,7 @@ fn run(heading: &str, then: &str) -> String {
         .current_dir(dir.path());
     command.env("PATH", std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"));
     command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
-    Ran::run(command, b"").expect_code(0);
+    CommandOutput::run(command, b"").expect_code(0);
     std::fs::read_to_string(dir.path().join("output")).expect("text")
 }
 

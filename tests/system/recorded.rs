@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use clerk::{Purpose, Token};
+use clerk::{Purpose, ResumeToken};
 use tests::client::Client;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, Ran};
+use tests::{Cluster, CommandOutput};
 use wire::{CallId, Op, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
@@ -84,14 +84,14 @@ fn record(dir: &Path) {
     wire::encode_write(&call, &Op::Incr { key: b"visits", amount: 3 }, &mut command);
     raw.request(1, &Request::Write { command: &command });
     assert!(matches!(raw.reply(), (1, Reply::Written(_))));
-    let token = Token {
+    let token = ResumeToken {
         origin: None,
         purpose: Purpose::Write,
         cluster_id: welcome.cluster_id,
         session: call.session,
         birth_index: call.birth_index,
         seq: call.seq,
-        op_digest: Token::digest_of(&Op::Incr { key: b"visits", amount: 3 }.into()).expect("it is a write"),
+        op_digest: ResumeToken::digest_of(&Op::Incr { key: b"visits", amount: 3 }.into()).expect("it is a write"),
     };
     let dump = cluster.kvcli(["dump"]).expect_code(0).stdout;
     assert!(cluster.terminate(0).success());
@@ -115,7 +115,7 @@ fn recorded_node(version: &Path) -> Cluster {
 }
 
 fn dump_files(cluster: &Cluster) -> String {
-    let printed = Ran::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()]).expect_code(0).stdout;
+    let printed = CommandOutput::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()]).expect_code(0).stdout;
     String::from_utf8(printed).expect("a text")
 }
 

@@ -7,14 +7,14 @@ use nix::sys::signal::Signal;
 use raft::Index;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, Ran, place, programs};
+use tests::{Cluster, CommandOutput, place, programs};
 use wire::{CallId, Frame, Hello, Op, RefusedReason, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
 
-fn recover(dirs: &[&Path], more: &[&str]) -> Ran {
+fn recover(dirs: &[&Path], more: &[&str]) -> CommandOutput {
     let dirs = dirs.iter().flat_map(|dir| ["--data-dir".to_owned(), dir.display().to_string()]);
-    Ran::kvnode(["recover".to_owned()].into_iter().chain(dirs).chain(more.iter().map(ToString::to_string)))
+    CommandOutput::kvnode(["recover".to_owned()].into_iter().chain(dirs).chain(more.iter().map(ToString::to_string)))
 }
 
 /// Sends the same `incr` each time, as a client that repeats a call.
@@ -50,7 +50,7 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
     assert!(shown.contains(&format!("The best copy is {}", dir.display())), "{shown}");
     let printed = shown.lines().find_map(|line| line.trim().strip_prefix("kvnode ")).expect("a command");
     let trace = cluster.path().join("applied.jsonl").display().to_string();
-    Ran::kvnode(printed.split(' ').chain(["--apply-trace", &trace])).expect_code(0);
+    CommandOutput::kvnode(printed.split(' ').chain(["--apply-trace", &trace])).expect_code(0);
     let traced = std::fs::read_to_string(&trace).expect("a trace");
     assert!(traced.contains(&format!("\"session\":\"{:032x}\",\"seq\":1,\"outcome\":\"incremented\"", 7)), "{traced}");
 
@@ -87,12 +87,12 @@ fn the_copy_with_the_newest_last_entry_is_recommended() {
     cluster.kill(follower);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let dirs = [follower, leader].map(|number| cluster.nodes[number].data_dir.clone());
-    recover(&[&dirs[0], &dirs[1]], &[]).expect_code(75).expect_says(&["in use by process"]);
+    recover(&[&dirs[0], &dirs[1]], &[]).expect_code(75).expect_output(&["in use by process"]);
     cluster.kill_all();
     let shown = recover(&[&dirs[0], &dirs[1]], &[]).expect_code(0).stdout;
     let shown = String::from_utf8(shown).expect("a text");
     assert!(shown.contains(&format!("The best copy is {}:", dirs[1].display())), "{shown}");
-    recover(&[&dirs[0], &dirs[1]], &["--new-cluster", "n1=127.0.0.1:7217"]).expect_code(64).expect_says(&["one --data-dir"]);
+    recover(&[&dirs[0], &dirs[1]], &["--new-cluster", "n1=127.0.0.1:7217"]).expect_code(64).expect_output(&["one --data-dir"]);
     cluster.start_all();
     cluster.wait_healthy();
 }
@@ -105,11 +105,11 @@ fn a_running_node_and_a_missing_or_damaged_directory_are_refused_with_the_reason
     }
     let dir = cluster.nodes[0].data_dir.clone();
     let action = ["--new-cluster", "n1=127.0.0.1:7217"];
-    recover(&[&dir], &action).expect_code(75).expect_says(&["in use by process", &cluster.pid(0).to_string()]);
+    recover(&[&dir], &action).expect_code(75).expect_output(&["in use by process", &cluster.pid(0).to_string()]);
     cluster.signal(0, Signal::SIGTERM);
     assert_eq!(cluster.wait_end(0).code(), Some(0));
     for args in [&action[..], &[]] {
-        recover(&[&place::directory().path().join("n9")], args).expect_code(78).expect_says(&["n9 was never initialised"]);
+        recover(&[&place::directory().path().join("n9")], args).expect_code(78).expect_output(&["n9 was never initialised"]);
     }
     let segment = dir.join("log/0000000000000002.seg");
     let mut bytes = std::fs::read(&segment).expect("the first protected segment");
@@ -117,8 +117,8 @@ fn a_running_node_and_a_missing_or_damaged_directory_are_refused_with_the_reason
     bytes[at] ^= 1;
     std::fs::write(&segment, &bytes).expect("damaged");
     for args in [&action[..], &[]] {
-        recover(&[&dir], args).expect_code(65).expect_says(&["0000000000000002.seg", "offset"]);
-        assert_eq!(std::fs::read(&segment).expect("it is there"), bytes, "nothing was changed");
+        recover(&[&dir], args).expect_code(65).expect_output(&["0000000000000002.seg", "offset"]);
+        assert_eq!(std::fs::read(&segment).expect("it exists"), bytes, "nothing was changed");
     }
 }
 
@@ -130,7 +130,7 @@ fn a_node_says_that_the_others_have_lost_committed_entries() {
     let copy = |from: &Path, to: &Path| {
         let mut cp = programs::command("cp");
         cp.args(["-a", "-T"]).args([from, to]);
-        Ran::run(cp, b"").expect_code(0);
+        CommandOutput::run(cp, b"").expect_code(0);
     };
     // As a snapshot of two running virtual machines.
     let copies = [0, 1].map(|number| cluster.path().join(format!("copy-{number}")));

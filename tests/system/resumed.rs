@@ -4,10 +4,10 @@
 use tests::cli::LONG_TIMEOUT;
 use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, Ran, programs, wait_until};
+use tests::{Cluster, CommandOutput, programs, wait_until};
 
 /// The command after "finish safely with: ".
-pub(crate) fn finish_line(ran: &Ran) -> String {
+pub(crate) fn finish_line(ran: &CommandOutput) -> String {
     let line = ran.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: "));
     let line = line.unwrap_or_else(|| panic!("no way to settle it\n{ran}"));
     assert!(line.starts_with("kvcli --resume kv"), "{line}");
@@ -15,17 +15,17 @@ pub(crate) fn finish_line(ran: &Ran) -> String {
 }
 
 /// Runs the printed line in a shell.
-pub(crate) fn paste(line: &str) -> Ran {
+pub(crate) fn paste(line: &str) -> CommandOutput {
     let kvcli = programs::kvcli();
     let path = format!("{}:{}", kvcli.parent().expect("a directory").display(), std::env::var("PATH").unwrap_or_default());
     let mut command = programs::command("sh");
     command.args(["-c", line]).env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
-    Ran::run(command, b"")
+    CommandOutput::run(command, b"")
 }
 
 /// The event between the first attempt and its settling.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Meanwhile {
+enum Interruption {
     Nothing,
     LeaderChange,
     RestartOfAll,
@@ -52,7 +52,7 @@ fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
         others.iter().for_each(|number| cluster.pause(*number));
         let endpoints = cluster.endpoints_of([leader].into_iter().chain(others.clone()));
         let append = ["append", "k", "once,", "--timeout", "1s"];
-        let ran = Ran::run(cluster.kvcli_command(&endpoints, append), b"").expect_one_of(&[4, 3]);
+        let ran = CommandOutput::run(cluster.kvcli_command(&endpoints, append), b"").expect_one_of(&[4, 3]);
         if ran.code == 4 {
             return (finish_line(&ran), leader);
         }
@@ -63,24 +63,24 @@ fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
     panic!("twenty times the leader knew that it was alone before it was asked");
 }
 
-fn stopped_then_settled(meanwhile: Meanwhile) {
+fn stopped_then_settled(meanwhile: Interruption) {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["append", "k", "before,"]).expect_code(0);
     let (line, leader) = append_with_two_of_three_stopped(&mut cluster);
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     match meanwhile {
-        Meanwhile::Nothing => others.iter().for_each(|number| cluster.resume(*number)),
-        Meanwhile::LeaderChange => {
+        Interruption::Nothing => others.iter().for_each(|number| cluster.resume(*number)),
+        Interruption::LeaderChange => {
             cluster.kill(leader);
             others.iter().for_each(|number| cluster.resume(*number));
         }
-        Meanwhile::RestartOfAll => {
+        Interruption::RestartOfAll => {
             cluster.kill_all();
             cluster.start_all();
         }
     }
     settle_twice(&line, || value(&cluster));
-    if meanwhile == Meanwhile::LeaderChange {
+    if meanwhile == Interruption::LeaderChange {
         assert_ne!(cluster.leader(), leader);
         cluster.start_node(leader); // with the append in its log, perhaps at a place that is another's now
     }
@@ -91,26 +91,26 @@ fn stopped_then_settled(meanwhile: Meanwhile) {
 
 #[test]
 fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_by_the_printed_command() {
-    stopped_then_settled(Meanwhile::Nothing);
+    stopped_then_settled(Interruption::Nothing);
 }
 
 #[test]
 fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_leader_change() {
-    stopped_then_settled(Meanwhile::LeaderChange);
+    stopped_then_settled(Interruption::LeaderChange);
 }
 
 #[test]
 fn an_append_sent_while_two_of_three_nodes_are_paused_is_settled_after_a_restart_of_all() {
-    stopped_then_settled(Meanwhile::RestartOfAll);
+    stopped_then_settled(Interruption::RestartOfAll);
 }
 
 /// The nodes execute the write, but their replies are lost.
-fn done_unheard_then_settled(meanwhile: Meanwhile) {
+fn done_unheard_then_settled(meanwhile: Interruption) {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
     let endpoints = &proxies.endpoints;
-    let kvcli = |args: &[&str]| Ran::kvcli([&["--endpoints", endpoints], args].concat());
+    let kvcli = |args: &[&str]| CommandOutput::kvcli([&["--endpoints", endpoints], args].concat());
     let value = || kvcli(&["get", "k"]).expect_code(0).stdout;
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["append", "k", "before,"]).expect_code(0);
@@ -121,15 +121,15 @@ fn done_unheard_then_settled(meanwhile: Meanwhile) {
     let modified = |document: Vec<u8>| serde_json::from_slice::<serde_json::Value>(&document).expect("a document")["modified"].clone();
     let before = modified(position());
     match meanwhile {
-        Meanwhile::Nothing => {}
-        Meanwhile::LeaderChange => {
+        Interruption::Nothing => {}
+        Interruption::LeaderChange => {
             let leader = cluster.leader();
             cluster.kill(leader);
             settle_twice(&line, value);
             assert_ne!(cluster.leader(), leader);
             cluster.start_node(leader);
         }
-        Meanwhile::RestartOfAll => {
+        Interruption::RestartOfAll => {
             cluster.kill_all();
             cluster.start_all();
         }
@@ -141,15 +141,15 @@ fn done_unheard_then_settled(meanwhile: Meanwhile) {
 
 #[test]
 fn an_append_whose_reply_was_lost_is_not_repeated_by_the_printed_command() {
-    done_unheard_then_settled(Meanwhile::Nothing);
+    done_unheard_then_settled(Interruption::Nothing);
 }
 
 #[test]
 fn an_append_whose_reply_was_lost_is_not_repeated_after_a_leader_change() {
-    done_unheard_then_settled(Meanwhile::LeaderChange);
+    done_unheard_then_settled(Interruption::LeaderChange);
 }
 
 #[test]
 fn an_append_whose_reply_was_lost_is_not_repeated_after_a_restart_of_all() {
-    done_unheard_then_settled(Meanwhile::RestartOfAll);
+    done_unheard_then_settled(Interruption::RestartOfAll);
 }

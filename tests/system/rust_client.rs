@@ -7,7 +7,7 @@ use std::time::Duration;
 use clerk::{AsyncClerk, CacheOptions, ClerkError, Expect, LeaseId, Options, Range, Transaction, Update, WatchOptions};
 use futures_core::Stream as _;
 use tests::wait::{WAIT_MAX, let_pass, repeat};
-use tests::{Cluster, Ran, programs, wait_until};
+use tests::{Cluster, CommandOutput, programs, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MOMENT: Duration = Duration::from_millis(50);
@@ -155,10 +155,10 @@ fn a_dropped_future_loses_no_update_and_leaves_no_claim() -> Done {
 fn the_examples_run() {
     let run = |name: &str| -> Vec<String> {
         let program = programs::example(name);
-        let ran = Ran::until(0, &[], &[1], || {
+        let ran = CommandOutput::until(0, &[], &[1], || {
             let (cluster, mut command) = (Cluster::start(1), programs::command(&program));
             command.arg(cluster.endpoints());
-            Ran::run(command, b"")
+            CommandOutput::run(command, b"")
         });
         String::from_utf8_lossy(&ran.stdout).lines().map(str::to_owned).collect()
     };

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use sim::{Plan, Profile, Run};
-use tests::cli::Ran;
+use tests::cli::CommandOutput;
 
 fn write_out(files: &[(String, Vec<u8>)], dir: &Path) {
     for (path, content) in files {
@@ -24,13 +24,13 @@ fn kvnode_dump_reads_the_disks_of_simulated_nodes() {
             let Some(view) = view else { continue };
             let dir = tempfile::tempdir().expect("a directory");
             write_out(&run.files(node), dir.path());
-            let dump = Ran::kvnode(["dump".as_ref(), dir.path().as_os_str()]).expect_code(0);
+            let dump = CommandOutput::kvnode(["dump".as_ref(), dir.path().as_os_str()]).expect_code(0);
             let text = String::from_utf8_lossy(&dump.stdout);
-            let says = |words: &str| assert!(text.contains(words), "seed {seed}: n{}: nothing says {words:?} in\n{text}", node + 1);
-            says(&format!("n{}", node + 1));
-            says(&view.last.to_string());
+            let contains = |words: &str| assert!(text.contains(words), "seed {seed}: n{}: nothing says {words:?} in\n{text}", node + 1);
+            contains(&format!("n{}", node + 1));
+            contains(&view.last.to_string());
             if view.snapshot_index.0 > 0 {
-                says(&format!("up to {}/", view.snapshot_index));
+                contains(&format!("up to {}/", view.snapshot_index));
                 snapshots += 1;
             }
             read += 1;

@@ -159,7 +159,7 @@ fn a_restart_loads_the_snapshot_and_the_log_after_it() {
     }
     // The files say so, too: `kvnode dump` shows a snapshot and a log that does not begin at 1.
     let node = &cluster.nodes[0];
-    let dump = tests::cli::Ran::kvnode(["dump".as_ref(), node.data_dir.as_os_str()]).expect_code(0);
+    let dump = tests::cli::CommandOutput::kvnode(["dump".as_ref(), node.data_dir.as_os_str()]).expect_code(0);
     let text = String::from_utf8_lossy(&dump.stdout).into_owned();
     assert!(text.contains(".snap") && text.contains("00119 version "), "{}", text.chars().take(2000).collect::<String>());
     assert!(!text.contains(" i1/t0 "), "entry 1 is long gone: {text}");

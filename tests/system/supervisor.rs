@@ -1,6 +1,6 @@
 //! `lock` and `watch --exec` control all processes of their commands.
 
-use tests::cli::{LONG_TIMEOUT, Ran};
+use tests::cli::{CommandOutput, LONG_TIMEOUT};
 use tests::{Cluster, host, programs};
 
 /// `service.sh` needs time to stop, and `stubborn.sh` never does. `set -m` gives them a process group of their own.
@@ -19,7 +19,7 @@ fn run(script: &str) {
     command.args(["-c", &format!("{PRELUDE}{script}")]).current_dir(cluster.path());
     command.env("PATH", format!("{}:/usr/bin:/bin", programs::kvcli().with_file_name("").display()));
     command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
-    Ran::run(command, b"").expect_code(0);
+    CommandOutput::run(command, b"").expect_code(0);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use nix::sys::signal::Signal;
-use tests::cli::{Ran, kvcli_command};
+use tests::cli::{CommandOutput, kvcli_command};
 use tests::cluster::CALM_TICKS;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
@@ -40,10 +40,10 @@ impl Secure {
         self.cluster.nodes[number].client_addr.split(':').next().expect("a host").to_owned()
     }
 
-    pub(crate) fn certs<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Ran {
+    pub(crate) fn certs<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> CommandOutput {
         let mut command = programs::command(programs::kvnode());
         command.arg("certs").args(args).arg("--certs-dir").arg(&self.certs);
-        Ran::run(command, b"").expect_code(0)
+        CommandOutput::run(command, b"").expect_code(0)
     }
 
     /// The options for a certificate, which are the same for nodes and clients.
@@ -83,11 +83,11 @@ impl Secure {
         }
     }
 
-    pub(crate) fn kvcli(&self, args: &[&str]) -> Ran {
+    pub(crate) fn kvcli(&self, args: &[&str]) -> CommandOutput {
         let mut command = kvcli_command(["--endpoints", &self.cluster.endpoints()]);
         let files = [("KVCLI_TLS_CA", "ca.crt"), ("KVCLI_TLS_CERT", "client-alice.crt"), ("KVCLI_TLS_KEY", "client-alice.key")];
         command.envs(files.map(|(variable, file)| (variable, self.certs.join(file)))).args(args);
-        Ran::run(command, b"")
+        CommandOutput::run(command, b"")
     }
 
     fn wait_for_line(&self, number: usize, line: &str) {
@@ -131,7 +131,7 @@ fn a_cluster_with_tls_serves_only_those_with_a_certificate() {
     let join = |files: &[String]| {
         let mut command = programs::command(programs::kvnode());
         command.args(["init", "--name", "n4", "--join", &secure.cluster.nodes[0].peer_addr, "--data-dir"]).arg(&dir).args(files);
-        Ran::run(command, b"")
+        CommandOutput::run(command, b"")
     };
     assert!(join(&[]).expect_code(78).stderr.contains("this address expects TLS"));
     assert!(
@@ -183,7 +183,7 @@ fn a_running_cluster_is_moved_to_tls_node_by_node_while_clients_write() {
     let load = start_load(&secure.cluster, Some(client(&secure.certs.join("client-alice.pem"))));
     secure.restart_each_with(&[], &alice);
     load.finish_without_errors(&secure.cluster.endpoints());
-    secure.cluster.kvcli(["get", "k"]).expect_code(5).expect_says(&["this address expects TLS"]);
+    secure.cluster.kvcli(["get", "k"]).expect_code(5).expect_output(&["this address expects TLS"]);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn the_ca_is_exchanged_while_clients_write() {
     load.finish_without_errors(&secure.cluster.endpoints());
     secure.renew_all(&new_dir, &new, &old_dir, 3);
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
-    secure.cluster.kvcli([&of_both, "get", "k"]).expect_code(5).expect_says(&["is not from a CA that it knows"]);
+    secure.cluster.kvcli([&of_both, "get", "k"]).expect_code(5).expect_output(&["is not from a CA that it knows"]);
 }
 
 #[test]
@@ -247,11 +247,11 @@ fn http_wants_a_certificate_and_writes_at_any_node_with_tls() {
         let mut command = programs::command("curl");
         command.args(["--silent", "--show-error", "--max-time", "60", "--cacert"]).arg(secure.certs.join("ca.crt"));
         command.args(args).arg(format!("https://{}/{path}", secure.cluster.http_addr(number)));
-        Ran::run(command, b"")
+        CommandOutput::run(command, b"")
     };
     let mut plain = programs::command("curl");
     plain.args(["--silent", "--show-error", "--max-time", "60"]).arg(format!("http://{}/", secure.cluster.http_addr(0)));
-    assert!(String::from_utf8_lossy(&Ran::run(plain, b"").stdout).contains("use https://"), "it is told why");
+    assert!(String::from_utf8_lossy(&CommandOutput::run(plain, b"").stdout).contains("use https://"), "it is told why");
     let [_, cert, key] = secure.files("client-alice").map(|option| option.replace("--tls-", "--"));
     let [cert, key] = [&cert, &key].map(|option| option.split_once('=').expect("an option and its value"));
     let with = [cert.0, cert.1, key.0, key.1];
@@ -293,12 +293,12 @@ fn with_tls_a_user_is_known_by_its_certificate_or_by_a_token() {
     let ca = secure.files("")[0].clone();
     let token = format!("--token-file={}", token.display());
     secure.cluster.kvcli([&ca, &token, "put", "app/x", "1"]).expect_code(0);
-    secure.cluster.kvcli([&ca, &token, "get", "k"]).expect_code(5).expect_says(&["app may not read k"]);
+    secure.cluster.kvcli([&ca, &token, "get", "k"]).expect_code(5).expect_output(&["app may not read k"]);
     let nobody = secure.cluster.kvcli([&ca, "status"]).expect_code(5);
     assert!(nobody.stderr.contains("it shows no certificate and no token"), "{nobody}");
     // A token goes before a certificate, and one that is no user may do nothing.
     let [_, cert, key] = secure.files("client-alice");
-    secure.cluster.kvcli([&ca, &cert, &key, &token, "get", "k"]).expect_code(5).expect_says(&["app may not read k"]);
+    secure.cluster.kvcli([&ca, &cert, &key, &token, "get", "k"]).expect_code(5).expect_output(&["app may not read k"]);
     let [_, cert, key] = secure.files("node-n1");
-    secure.cluster.kvcli([&ca, &cert, &key, "get", "k"]).expect_code(5).expect_says(&["only users may read k"]);
+    secure.cluster.kvcli([&ca, &cert, &key, "get", "k"]).expect_code(5).expect_output(&["only users may read k"]);
 }

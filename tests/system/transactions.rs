@@ -82,7 +82,7 @@ fn a_transaction_of_the_command_line_is_done_or_says_which_check_failed() {
     assert!(ran.stderr.contains("not committed: line 2 (check bob s) does not hold"), "{ran}");
     let ran = txn("incr alice 5\nincr 'bob s' 1\n").expect_code(1);
     assert!(ran.stderr.contains("line 2 (incr bob s): the key does not hold a 64-bit number"), "{ran}");
-    txn("put a 1\nput a 2\n").expect_code(6).expect_says(&["writes a key twice"]);
+    txn("put a 1\nput a 2\n").expect_code(6).expect_output(&["writes a key twice"]);
     let ran = cluster.kvcli(["get", "alice", "carol", "bob s"]).expect_code(1);
     assert_eq!(String::from_utf8_lossy(&ran.stdout), "alice\t10\nbob s\t1 2\n");
     assert!(ran.stderr.contains("no such key: carol"), "{ran}");

@@ -44,7 +44,7 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 4);
-    cluster.kvcli(["cluster", "pin-level", "9"]).expect_code(1).expect_says(&["there is no level 9 yet"]);
+    cluster.kvcli(["cluster", "pin-level", "9"]).expect_code(1).expect_output(&["there is no level 9 yet"]);
     cluster.kvcli(["cluster", "pin-level", "4"]).expect_code(0);
     let load = start_load(&cluster, None);
     restart_with(&mut cluster, 0..3, &new);

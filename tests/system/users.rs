@@ -4,14 +4,14 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use tests::cli::Ran;
+use tests::cli::CommandOutput;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, place};
 use wire::{AccessToken, Hello, Kind, Refused, RefusedReason};
 
 /// Runs `kvcli` as the user with this token.
-fn kvcli_as(cluster: &Cluster, token: &Path, args: &[&str]) -> Ran {
+fn kvcli_as(cluster: &Cluster, token: &Path, args: &[&str]) -> CommandOutput {
     let token = format!("--token-file={}", token.display());
     cluster.kvcli(std::iter::once(token.as_str()).chain(args.iter().copied()))
 }
@@ -41,10 +41,10 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
 
     // Nobody could change the users again if their first admin were unknown.
     cluster.kvcli(["user", "add", "ann"]).expect_code(0);
-    cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(1).expect_says(&["first run: kvcli user token ann"]);
+    cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(1).expect_output(&["first run: kvcli user token ann"]);
     let ann = token(&cluster, None, "ann");
     cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(0);
-    cluster.kvcli(["get", "other"]).expect_code(5).expect_says(&["only users may read other"]);
+    cluster.kvcli(["get", "other"]).expect_code(5).expect_output(&["only users may read other"]);
     for args in [&["wait"][..], &["status"]] {
         cluster.kvcli(args).expect_code(0);
     }
@@ -120,7 +120,7 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
     kvcli_as(&cluster, &old, &["get", "app/x"]).expect_code(0);
     kvcli_as(&cluster, &ann, &["user", "revoke-tokens", "app"]).expect_code(0);
     cluster.wait_equal();
-    kvcli_as(&cluster, &old, &["get", "app/x"]).expect_code(5).expect_says(&["no user has this token"]);
+    kvcli_as(&cluster, &old, &["get", "app/x"]).expect_code(5).expect_output(&["no user has this token"]);
 }
 
 #[test]
@@ -131,12 +131,12 @@ fn with_an_admin_from_the_beginning_nobody_else_is_let_in() {
         std::fs::remove_dir_all(&node.data_dir).expect("its directory");
         let mut command = node.init_command(&cluster.members);
         command.arg("--admin-token-file").arg(&admin);
-        Ran::run(command, b"").expect_code(0);
+        CommandOutput::run(command, b"").expect_code(0);
     }
     cluster.start_all();
-    cluster.kvcli(["put", "k", "v", "--timeout", "100s"]).expect_code(5).expect_says(&["only users may write k"]);
+    cluster.kvcli(["put", "k", "v", "--timeout", "100s"]).expect_code(5).expect_output(&["only users may write k"]);
     kvcli_as(&cluster, &admin, &["put", "k", "v"]).expect_code(0);
-    kvcli_as(&cluster, &admin, &["user", "remove", "admin"]).expect_code(1).expect_says(&["admin is the last admin of all keys"]);
+    kvcli_as(&cluster, &admin, &["user", "remove", "admin"]).expect_code(1).expect_output(&["admin is the last admin of all keys"]);
     assert!(!cluster.log(0).contains("there is no admin yet"), "{}", cluster.log(0));
 
     let backup = cluster.path().join("backup");
@@ -146,7 +146,7 @@ fn with_an_admin_from_the_beginning_nobody_else_is_let_in() {
     std::fs::remove_dir_all(&dir).expect("its directory");
     let options = ["restore", "--new-cluster", &member, "--backup"].map(std::ffi::OsString::from);
     let files = [backup.into(), "--data-dir".into(), dir.into(), "--admin-token-file".into(), admin.clone().into_os_string()];
-    Ran::kvnode(options.into_iter().chain(files)).expect_code(0);
+    CommandOutput::kvnode(options.into_iter().chain(files)).expect_code(0);
     restored.start_node(0);
     restored.kvcli(["get", "k", "--timeout", "100s"]).expect_code(5);
     assert_eq!(kvcli_as(&restored, &admin, &["get", "k"]).expect_code(0).stdout, b"v");
@@ -172,7 +172,7 @@ fn the_audit_log_says_who_has_changed_what() {
     kvcli_as(&cluster, &ann, &["cas", "--absent", "app/x", "2"]).expect_code(1);
     let mut txn = cluster.kvcli_command(&cluster.endpoints(), ["--token-file"]);
     txn.arg(&ann).arg("txn");
-    Ran::run(txn, b"check app/x exists\ndelete app/x\nput app/y 3\n").expect_code(0);
+    CommandOutput::run(txn, b"check app/x exists\ndelete app/x\nput app/y 3\n").expect_code(0);
     kvcli_as(&cluster, &root, &["member", "add", "n9=127.0.0.1:9"]).expect_code(0);
     kvcli_as(&cluster, &root, &["cluster", "pin-level", "4"]).expect_code(0);
     cluster.terminate(0);
@@ -218,7 +218,7 @@ fn wrong_tokens_are_refused_logged_once_and_lock_out_no_neighbour() {
     cluster.kvcli(["user", "add", "ann"]).expect_code(0);
     let ann = token(&cluster, None, "ann");
     cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(0);
-    kvcli_as(&cluster, &file, &["get", "k"]).expect_code(5).expect_says(&["no user has this token"]);
+    kvcli_as(&cluster, &file, &["get", "k"]).expect_code(5).expect_output(&["no user has this token"]);
     let greet = |token: &str| {
         let mut raw = Raw::connect(&cluster.nodes[0].client_addr);
         let mut hello = Vec::new();
@@ -243,11 +243,11 @@ fn a_token_is_not_sent_to_another_machine_without_tls() {
     let file = dir.path().join("token");
     std::fs::write(&file, "x".repeat(64)).expect("a file");
     // An address for documentation, which nobody has.
-    let ran = Ran::kvcli(["--endpoints", "192.0.2.1", "--token-file", file.to_str().expect("text"), "get", "k"]);
-    ran.expect_code(5).expect_says(&["a token is sent to another machine only with TLS: set --tls-ca"]);
+    let ran = CommandOutput::kvcli(["--endpoints", "192.0.2.1", "--token-file", file.to_str().expect("text"), "get", "k"]);
+    ran.expect_code(5).expect_output(&["a token is sent to another machine only with TLS: set --tls-ca"]);
     std::fs::write(&file, "two words").expect("a file");
-    let ran = Ran::kvcli(["--token-file", file.to_str().expect("text"), "get", "k"]);
-    ran.expect_code(2).expect_says(&["it holds no token"]);
+    let ran = CommandOutput::kvcli(["--token-file", file.to_str().expect("text"), "get", "k"]);
+    ran.expect_code(2).expect_output(&["it holds no token"]);
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn a_wrong_role_or_user_changes_nothing_and_is_named() {
         (&["add", "app"], 1, "user app already exists"),
         (&["add", "a b"], 2, "is not a valid name"),
     ] {
-        cluster.kvcli(std::iter::once(&"user").chain(args)).expect_code(code).expect_says(&[words]);
+        cluster.kvcli(std::iter::once(&"user").chain(args)).expect_code(code).expect_output(&[words]);
     }
     assert_eq!(cluster.kvcli(["user", "list"]).expect_code(0).stdout, b"app\tno\t\n");
 }
@@ -339,7 +339,7 @@ fn a_follower_that_has_not_heard_of_a_new_token_accepts_it() {
     cluster.pause(follower);
     // More than it reads in a turn.
     for _ in 0..4 {
-        Ran::run(cluster.kvcli_command(&cluster.endpoints_of([leader]), ["put", "k", "-"]), &[0; 1 << 20]).expect_code(0);
+        CommandOutput::run(cluster.kvcli_command(&cluster.endpoints_of([leader]), ["put", "k", "-"]), &[0; 1 << 20]).expect_code(0);
     }
     cluster.kvcli_at([leader], ["user", "token", "ann", file]).expect_code(0);
     let token = AccessToken(std::fs::read_to_string(&ann).expect("a token").trim().to_owned());

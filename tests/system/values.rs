@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Stdio;
 
-use tests::cli::Ran;
+use tests::cli::CommandOutput;
 use tests::{Cluster, process};
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
@@ -67,7 +67,7 @@ fn a_key_has_1_to_65536_bytes() {
         cluster.kvcli(["append", &key, "v"]).expect_code(code);
         cluster.kvcli(["get", &key]).expect_code(code);
         if code == 6 {
-            ran.expect_says(&["key"]);
+            ran.expect_output(&["key"]);
         }
     }
 }
@@ -82,7 +82,7 @@ fn a_value_has_at_most_1_mib_after_a_put_or_an_append() {
         assert_eq!(stored.len(), len.min(VALUE_LEN_MAX));
     }
     // The value has the maximum length: one more byte is refused, and changes nothing.
-    cluster.kvcli(["append", "k", "v"]).expect_code(6).expect_says(&["value"]);
+    cluster.kvcli(["append", "k", "v"]).expect_code(6).expect_output(&["value"]);
     cluster.kvcli(["append", "k", ""]).expect_code(0);
     assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout.len(), VALUE_LEN_MAX);
 }
@@ -94,7 +94,7 @@ fn a_gigabyte_on_stdin_exits_6_in_bounded_memory() {
     // With 256 MiB of address space, reading the whole input into memory would fail in another way.
     let script = r#"ulimit -v 262144; head -c 1G /dev/zero | "$0" --endpoints "$1" put k -"#;
     command.args(["-c", script]).arg(tests::programs::kvcli()).arg(cluster.endpoints());
-    Ran::run(command, b"").expect_code(6).expect_says(&["value"]);
+    CommandOutput::run(command, b"").expect_code(6).expect_output(&["value"]);
     cluster.kvcli(["get", "k"]).expect_code(1);
 }
 

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Child, ChildStdout, Stdio};
 
 use nix::sys::signal::Signal;
-use tests::cli::Ran;
+use tests::cli::CommandOutput;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, MaxLog, process, wait_until};
 
@@ -41,7 +41,7 @@ impl Watching {
     }
 }
 
-fn text(ran: Ran) -> String {
+fn text(ran: CommandOutput) -> String {
     String::from_utf8(ran.stdout).expect("text")
 }
 
@@ -120,14 +120,14 @@ fn a_watch_ends_when_its_reader_has_ended() {
 #[test]
 fn a_position_that_does_not_exist_or_is_no_longer_kept_has_its_own_code() {
     let mut cluster = Cluster::start_with_log(1, MaxLog::LABS);
-    cluster.kvcli(["watch", "--since", "1000000"]).expect_code(6).expect_says(&["has not reached the position"]);
+    cluster.kvcli(["watch", "--since", "1000000"]).expect_code(6).expect_output(&["has not reached the position"]);
     cluster.kvcli(["put", "k", &"x".repeat(2000)]).expect_code(0);
     cluster.kvcli(["put", "k", "1"]).expect_code(0);
     wait_until("there is a snapshot", WAIT_MAX, || cluster.status().number("n1", "snapshot_index") > Some(0));
     cluster.kill(0); // a node keeps only what has changed since the snapshot that it has loaded
     cluster.start_node(0);
     cluster.wait_healthy();
-    cluster.kvcli(["watch", "--since", "1"]).expect_code(7).expect_says(&["no longer kept"]);
+    cluster.kvcli(["watch", "--since", "1"]).expect_code(7).expect_output(&["no longer kept"]);
     let mut watching = Watching::start(&cluster, &["--since=1", "--with-state"]);
     assert_eq!(watching.lines(3), ["state", "exists\tk\t1", "complete"]);
 }
@@ -142,7 +142,7 @@ fn a_command_runs_for_each_change_and_the_watch_survives_its_failure() {
     let command = r#"echo "$KV_EVENT $KV_KEY $KV_KEY_B64 $KV_VERSION $((KV_POSITION > 0)) $(cat)"; [ "$KV_EVENT" = put ] || exit 3"#;
     let ran = cluster.kvcli(["watch", "--since=1", "--limit=3", "--exec", command]).expect_code(0);
     let words = ["the command for delete a b at position", "failed: exit code 3"];
-    assert_eq!(text(ran.expect_says(&words)), "put a b  1 1 1\nput  YSBiAA== 1 1 2\ndelete a b  1 1 \n");
+    assert_eq!(text(ran.expect_output(&words)), "put a b  1 1 1\nput  YSBiAA== 1 1 2\ndelete a b  1 1 \n");
 }
 
 #[test]

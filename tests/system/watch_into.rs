@@ -66,8 +66,8 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
         }
         is_over.store(true, Ordering::Relaxed);
     });
-    tests::cli::Ran::run(watch(&["--limit", "0"]), b"").expect_code(0);
-    tests::cli::Ran::run(watch(&["--limit", "0", "--exec", "exit 3"]), b"").expect_code(1);
+    tests::cli::CommandOutput::run(watch(&["--limit", "0"]), b"").expect_code(0);
+    tests::cli::CommandOutput::run(watch(&["--limit", "0", "--exec", "exit 3"]), b"").expect_code(1);
     let mut keys: BTreeMap<String, Vec<u8>> = cluster
         .clerk()
         .scan(Range::prefix("p/"))
@@ -119,7 +119,7 @@ fn keys_that_cannot_be_files_are_named_and_a_directory_of_others_is_refused() {
     let watch = |dir: &Path| {
         let mut command = cluster.kvcli_command(&cluster.endpoints(), ["watch", "--limit=0", "--into"]);
         command.arg(dir);
-        tests::cli::Ran::run(command, b"")
+        tests::cli::CommandOutput::run(command, b"")
     };
     let ran = watch(&dir.path().join("new")).expect_code(0);
     for key in ["a\\x00b", "../x", "a//b", "a"] {
@@ -127,6 +127,6 @@ fn keys_that_cannot_be_files_are_named_and_a_directory_of_others_is_refused() {
     }
     assert_eq!(files(dir.path()).keys().filter(|name| !name.contains(".kvcli-watch")).collect::<Vec<_>>(), ["new/a/b"]);
     let before = files(dir.path());
-    watch(dir.path()).expect_code(2).expect_says(&["contains other files"]);
+    watch(dir.path()).expect_code(2).expect_output(&["contains other files"]);
     assert_eq!(files(dir.path()), before);
 }

@@ -226,7 +226,7 @@ macro_rules! integers {
             }
 
             fn write(value: &$int, out: &mut Vec<u8>) {
-                out.$write::<LE>(*value).expect("memory takes all bytes");
+                out.$write::<LE>(*value).expect("writing to a Vec cannot fail");
             }
         }
     )*};

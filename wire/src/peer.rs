@@ -2,7 +2,7 @@
 
 use raft::{
     AppendOutcome, DiskId, ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError, EntryId, EntryMeta, Incarnation, Index, Message, NodeId,
-    ReadToken, TERM_AND_INDEX_LIMIT, Term,
+    ReadTag, TERM_AND_INDEX_LIMIT, Term,
 };
 
 use crate::client::{Reply, Request};
@@ -101,10 +101,10 @@ encoded! {
             entries: Vec<EntryMeta> as EntriesBehind,
         } = 5,
         AppendReply { term: Term, outcome: AppendOutcome } = 6,
-        Heartbeat { term: Term, leader_commit: Index, read_token: Option<ReadToken> } = 7,
-        HeartbeatReply { term: Term, read_token: Option<ReadToken>, disk_full: bool } = 8,
-        ReadIndex { term: Term, token: ReadToken } = 9,
-        ReadIndexReply { term: Term, token: ReadToken, index: Index } = 10,
+        Heartbeat { term: Term, leader_commit: Index, read_tag: Option<ReadTag> } = 7,
+        HeartbeatReply { term: Term, read_tag: Option<ReadTag>, disk_full: bool } = 8,
+        ReadIndex { term: Term, tag: ReadTag } = 9,
+        ReadIndexReply { term: Term, tag: ReadTag, index: Index } = 10,
         InstallSnapshot { term: Term, last_included: EntryId } = 11,
         TimeoutNow { term: Term } = 12,
     }
@@ -114,7 +114,7 @@ encoded! {
         Rejected { prev_log_index: Index, hint_index: Index, hint_term: Term } = 2,
     }
 
-    extern struct ReadToken {
+    extern struct ReadTag {
         incarnation: Incarnation,
         round: u64,
     }
@@ -278,8 +278,8 @@ mod tests {
     use super::*;
     use crate::hex::hex;
 
-    const TOKEN: ReadToken = ReadToken { incarnation: Incarnation(0x8877_6655_4433_2211), round: 0x99 };
-    const TOKEN_BYTES: &str = "1122334455667788 9900000000000000";
+    const TAG: ReadTag = ReadTag { incarnation: Incarnation(0x8877_6655_4433_2211), round: 0x99 };
+    const TAG_BYTES: &str = "1122334455667788 9900000000000000";
 
     fn decode(body: &[u8]) -> Result<PeerFrame<'_>, DecodeError> {
         decode_peer(Frame { kind: Kind::Raft, body })
@@ -309,13 +309,13 @@ mod tests {
         pinned(Message::AppendReply { term, outcome: accepted }, &format!("06 {t} 01 0800000000000000"));
         let rejected = AppendOutcome::Rejected { prev_log_index: Index(9), hint_index: Index(4), hint_term: Term(3) };
         pinned(Message::AppendReply { term, outcome: rejected }, &format!("06 {t} 02 0900000000000000 0400000000000000 0300000000000000"));
-        pinned(Message::Heartbeat { term, leader_commit, read_token: None }, &format!("07 {t} 0700000000000000 00"));
-        pinned(Message::Heartbeat { term, leader_commit, read_token: Some(TOKEN) }, &format!("07 {t} 0700000000000000 01 {TOKEN_BYTES}"));
-        pinned(Message::HeartbeatReply { term, read_token: None, disk_full: true }, &format!("08 {t} 00 01"));
-        pinned(Message::HeartbeatReply { term, read_token: Some(TOKEN), disk_full: false }, &format!("08 {t} 01 {TOKEN_BYTES} 00"));
-        pinned(Message::ReadIndex { term, token: TOKEN }, &format!("09 {t} {TOKEN_BYTES}"));
+        pinned(Message::Heartbeat { term, leader_commit, read_tag: None }, &format!("07 {t} 0700000000000000 00"));
+        pinned(Message::Heartbeat { term, leader_commit, read_tag: Some(TAG) }, &format!("07 {t} 0700000000000000 01 {TAG_BYTES}"));
+        pinned(Message::HeartbeatReply { term, read_tag: None, disk_full: true }, &format!("08 {t} 00 01"));
+        pinned(Message::HeartbeatReply { term, read_tag: Some(TAG), disk_full: false }, &format!("08 {t} 01 {TAG_BYTES} 00"));
+        pinned(Message::ReadIndex { term, tag: TAG }, &format!("09 {t} {TAG_BYTES}"));
         let index = Index(0x0a);
-        pinned(Message::ReadIndexReply { term, token: TOKEN, index }, &format!("0a {t} {TOKEN_BYTES} 0a00000000000000"));
+        pinned(Message::ReadIndexReply { term, tag: TAG, index }, &format!("0a {t} {TAG_BYTES} 0a00000000000000"));
         let last_included = EntryId { index: last_log_index, term: last_log_term };
         pinned(Message::InstallSnapshot { term, last_included }, &format!("0b {t} {last}"));
         pinned(Message::TimeoutNow { term }, &format!("0c {t}"));
@@ -460,7 +460,7 @@ mod tests {
             ("05", 4, ""),
             ("07", 2, "00"),
             ("08", 1, "00 00"),
-            ("09", 1, TOKEN_BYTES),
+            ("09", 1, TAG_BYTES),
             ("0b", 3, ""),
             ("06", 1, "01 0000000000000000"),
             ("06", 1, "02 0000000000000000 0000000000000000 0000000000000000"),
@@ -481,7 +481,7 @@ mod tests {
         ] {
             assert!(matches!(decode(&hex(&format!("06 {zero} {outcome}"))), Err(DecodeError::OutOfRange { .. })), "{outcome}");
         }
-        let reply = hex(&format!("0a {zero} {TOKEN_BYTES} {over}"));
+        let reply = hex(&format!("0a {zero} {TAG_BYTES} {over}"));
         assert!(matches!(decode(&reply), Err(DecodeError::OutOfRange { what: "index", .. })));
         let last_index = hex(&format!("05 0400000000000000 {most} 0200000000000000 {zero} {NO_OP}"));
         assert!(matches!(decode(&last_index), Err(DecodeError::OutOfRange { what: "entry index", .. })));

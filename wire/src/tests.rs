@@ -109,7 +109,7 @@ fn the_tables_match_the_types() {
     compare!(Transaction<'_>, command::transaction::Check<'_>, Condition<'_>, KeyWrite<'_>, client::WriteError);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
     compare!(UserOp<'_>, Role, User, Grant, UserError, crate::Credentials, crate::Author<'_>, crate::Holder);
-    compare!(PeerFrame<'_>, raft::Message, raft::AppendOutcome, raft::ReadToken, raft::EntryId);
+    compare!(PeerFrame<'_>, raft::Message, raft::AppendOutcome, raft::ReadTag, raft::EntryId);
     assert!(mentioned.is_subset(&described), "types without a table: {:?}", mentioned.difference(&described));
 }
 

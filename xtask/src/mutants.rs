@@ -245,12 +245,12 @@ struct Sandbox {
     /// By program, the names of all tests that the mutants need.
     filters: BTreeMap<Vec<String>, Vec<String>>,
     /// The results of programs that were run without a mutant.
-    baselines: BTreeMap<Vec<String>, Result<Ran, String>>,
+    baselines: BTreeMap<Vec<String>, Result<CommandOutput, String>>,
 }
 
 /// The result of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Ran {
+struct CommandOutput {
     /// `None`: a signal ended it.
     code: Option<i32>,
     stdout: String,
@@ -361,7 +361,13 @@ impl Sandbox {
     }
 
     /// Builds, which must succeed, and runs the tests of these names.
-    fn test<'a>(&self, program: &[String], filters: impl IntoIterator<Item = &'a String>, seed: u64, seconds_max: u32) -> Result<Ran> {
+    fn test<'a>(
+        &self,
+        program: &[String],
+        filters: impl IntoIterator<Item = &'a String>,
+        seed: u64,
+        seconds_max: u32,
+    ) -> Result<CommandOutput> {
         let mut builds = vec![[program, &["--no-run".to_owned()]].concat()];
         if program.iter().any(|word| word == "tests") {
             // These tests build the programs that they start, and a failure of that build must not count as a catch.
@@ -378,7 +384,7 @@ impl Sandbox {
         self.cargo(seconds_max, &[program, &["--".to_owned()], &filters].concat(), seed)
     }
 
-    fn cargo(&self, seconds_max: u32, args: &[String], seed: u64) -> Result<Ran> {
+    fn cargo(&self, seconds_max: u32, args: &[String], seed: u64) -> Result<CommandOutput> {
         let cargo = crate::cargo();
         // `timeout` also ends the programs of the tests, which are not our children.
         let mut command = Command::new("timeout");
@@ -398,7 +404,7 @@ impl Sandbox {
         command.env_remove("KVRAFT_BIN_DIR");
         let output = command.output().context("cannot run timeout")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok(Ran { code: output.status.code(), stdout: text(&output.stdout), stderr: text(&output.stderr) })
+        Ok(CommandOutput { code: output.status.code(), stdout: text(&output.stdout), stderr: text(&output.stderr) })
     }
 }
 
@@ -419,7 +425,7 @@ fn results(stdout: &str) -> (Vec<String>, Vec<String>) {
 }
 
 /// The reason if the tests have no result.
-fn unfinished(ran: &Ran) -> Option<String> {
+fn unfinished(ran: &CommandOutput) -> Option<String> {
     match ran.code {
         Some(124 | 137) => Some("not finished within the time limit: no test has failed".to_owned()),
         None => Some("a signal ended the tests".to_owned()),
@@ -433,7 +439,7 @@ fn lacking(stdout: &str) -> Option<String> {
 }
 
 /// With a mutant the command must fail, and the reason must be a test.
-fn judge(ran: &Ran) -> Verdict {
+fn judge(ran: &CommandOutput) -> Verdict {
     let (passed, failed) = results(&ran.stdout);
     if let Some(why) = unfinished(ran) {
         return Verdict::Wrong(why);
@@ -454,7 +460,7 @@ fn judge(ran: &Ran) -> Verdict {
 }
 
 /// Without a mutant every test with this name must pass, and there must be at least one.
-fn judge_without(ran: &Ran, filter: &str) -> Result<()> {
+fn judge_without(ran: &CommandOutput, filter: &str) -> Result<()> {
     let (mut passed, mut failed) = results(&ran.stdout);
     if let Some(why) = unfinished(ran) {
         bail!(why);
@@ -483,8 +489,8 @@ mod tests {
 +three
 ";
 
-    fn ran(code: Option<i32>, stdout: &str) -> Ran {
-        Ran { code, stdout: stdout.to_owned(), stderr: "\nerror: test failed, to rerun pass `-p kvraft-raft`\n\n".to_owned() }
+    fn ran(code: Option<i32>, stdout: &str) -> CommandOutput {
+        CommandOutput { code, stdout: stdout.to_owned(), stderr: "\nerror: test failed, to rerun pass `-p kvraft-raft`\n\n".to_owned() }
     }
 
     fn wrong(verdict: Verdict) -> String {

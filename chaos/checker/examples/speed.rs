@@ -169,7 +169,7 @@ fn main() {
     let begin = Instant::now();
     let mut text = Vec::new();
     for op in history.ops() {
-        checker::write(op, &mut text).expect("memory takes everything");
+        checker::write(op, &mut text).expect("writing to a Vec cannot fail");
     }
     println!("  written as {} MB of lines in {:.2} s", text.len() / 1_000_000, begin.elapsed().as_secs_f64());
     let begin = Instant::now();

@@ -280,10 +280,10 @@ fn event<'h>(history: &'h History, keys: &[&[u8]], places: &HashMap<&[u8], Key>,
 pub(crate) struct Undo {
     key: Key,
     hash: u128,
-    what: Was,
+    what: Previous,
 }
 
-enum Was {
+enum Previous {
     Same,
     Value(Option<Vec<u8>>),
     Shorter(usize),
@@ -293,7 +293,7 @@ enum Was {
 
 impl Undo {
     pub(crate) fn changed(&self) -> bool {
-        !matches!(self.what, Was::Same)
+        !matches!(self.what, Previous::Same)
     }
 }
 
@@ -375,7 +375,7 @@ impl Model {
                         done.push(undo);
                     }
                 }
-                Some(if done.is_empty() { self.same(0) } else { Undo { key: 0, hash: 0, what: Was::Each(done) } })
+                Some(if done.is_empty() { self.same(0) } else { Undo { key: 0, hash: 0, what: Previous::Each(done) } })
             }
         }
     }
@@ -395,23 +395,23 @@ impl Model {
     pub(crate) fn undo(&mut self, undo: Undo) {
         let Undo { key, hash, what } = undo;
         match what {
-            Was::Same => return,
-            Was::Each(undos) => return undos.into_iter().rev().for_each(|undo| self.undo(undo)),
-            Was::Value(value) => drop(self.replace(key, value)),
-            Was::Shorter(len) => self.values[key - self.base].as_mut().expect("it was appended to").truncate(len),
+            Previous::Same => return,
+            Previous::Each(undos) => return undos.into_iter().rev().for_each(|undo| self.undo(undo)),
+            Previous::Value(value) => drop(self.replace(key, value)),
+            Previous::Shorter(len) => self.values[key - self.base].as_mut().expect("it was appended to").truncate(len),
         }
         self.set_hash(key, hash);
     }
 
     fn same(&self, key: Key) -> Undo {
-        Undo { key, hash: 0, what: Was::Same }
+        Undo { key, hash: 0, what: Previous::Same }
     }
 
     fn put(&mut self, key: Key, value: Option<&[u8]>) -> Undo {
         let hash = self.hashes[key - self.base];
         let old = self.replace(key, value.map(Into::into));
         self.set_hash(key, value.map_or(0, |value| hash_bytes(FNV_OFFSET, value)));
-        Undo { key, hash, what: Was::Value(old) }
+        Undo { key, hash, what: Previous::Value(old) }
     }
 
     fn replace(&mut self, key: Key, value: Option<Vec<u8>>) -> Option<Vec<u8>> {
@@ -431,7 +431,7 @@ impl Model {
         let len = held.len();
         held.extend_from_slice(value);
         self.set_hash(key, hash_bytes(hash, value));
-        Undo { key, hash, what: Was::Shorter(len) }
+        Undo { key, hash, what: Previous::Shorter(len) }
     }
 
     fn set_hash(&mut self, key: Key, hash: u128) {

@@ -180,7 +180,7 @@ impl Violation {
         let label =
             |op: &usize| chosen.iter().zip('A'..).find(|(chosen, _)| *chosen == op).map_or(format!("#{op}"), |(_, label)| label.into());
         let values: Vec<&[u8]> = chosen.iter().flat_map(|op| values(&history.ops()[*op], key)).collect();
-        let about = About { key, values: &values };
+        let about = Subject { key, values: &values };
         let mut sentences: Vec<String> =
             chosen.iter().map(|op| format!("{} (#{op}): {}.", label(op), describe(&history.ops()[*op], &about))).collect();
         sentences.extend(why.iter().map(|why| match why {
@@ -222,12 +222,12 @@ pub(crate) fn common(a: &[u8], b: &[u8]) -> usize {
 }
 
 /// The subject of a violation: its key, and all values that its operations wrote, expected or found there.
-struct About<'a> {
+struct Subject<'a> {
     key: Option<&'a [u8]>,
     values: &'a [&'a [u8]],
 }
 
-impl About<'_> {
+impl Subject<'_> {
     /// Shows a value; of a long one, the part that differs from the most similar other value.
     fn show(&self, bytes: &[u8]) -> String {
         let other = self.values.iter().filter(|other| **other != bytes).max_by_key(|other| common(bytes, other));
@@ -267,7 +267,7 @@ pub(crate) fn show_value(value: Option<&[u8]>) -> String {
 }
 
 /// The texts of all items; of many only those on the key in question, and the number of the others.
-fn list<T>(items: &[T], key: impl Fn(&T) -> &[u8], about: &About<'_>, text: impl Fn(&T) -> String) -> Vec<String> {
+fn list<T>(items: &[T], key: impl Fn(&T) -> &[u8], about: &Subject<'_>, text: impl Fn(&T) -> String) -> Vec<String> {
     let is_shown = |item: &&T| items.len() <= LISTED_MAX || Some(key(item)) == about.key;
     let mut texts: Vec<String> = items.iter().filter(is_shown).map(text).collect();
     if texts.len() < items.len() {
@@ -277,7 +277,7 @@ fn list<T>(items: &[T], key: impl Fn(&T) -> &[u8], about: &About<'_>, text: impl
 }
 
 /// A short text for a call.
-fn asks(call: &Call, about: &About<'_>) -> String {
+fn asks(call: &Call, about: &Subject<'_>) -> String {
     match call {
         Call::Get { key } => format!("get {}", show(key)),
         Call::GetMany { keys } => format!("get {}", list(keys, |key| key, about, |key| show(key)).join(", ")),
@@ -310,7 +310,7 @@ fn asks(call: &Call, about: &About<'_>) -> String {
 }
 
 /// A short text for a call and its answer; for a scan only the items that concern `about`.
-fn summary(op: &Op, about: &About<'_>) -> String {
+fn summary(op: &Op, about: &Subject<'_>) -> String {
     let answer = match &op.outcome {
         Outcome::Fail => " -> refused".into(),
         Outcome::Unknown => " -> unknown".into(),
@@ -338,7 +338,7 @@ fn summary(op: &Op, about: &About<'_>) -> String {
     asks(&op.call, about) + &answer
 }
 
-fn describe(op: &Op, about: &About<'_>) -> String {
+fn describe(op: &Op, about: &Subject<'_>) -> String {
     let mut text = format!("client {}, {}", op.client, ms(op.call_ns));
     text += &op.return_ns.map_or(" on".into(), |end| format!(" to {} ms", ms(end)));
     if let Some(node) = &op.node {
@@ -355,7 +355,7 @@ fn ms(ns: u64) -> String {
 }
 
 /// Draws a line per operation. Columns are moments in order, not to scale, because only the order matters.
-fn draw(history: &History, ops: &[usize], about: &About<'_>) -> String {
+fn draw(history: &History, ops: &[usize], about: &Subject<'_>) -> String {
     const STEP: usize = 4;
     let op = |id: &usize| &history.ops()[*id];
     let end = |op: &Op| if op.outcome == Outcome::Unknown { None } else { op.return_ns };

@@ -30,7 +30,7 @@ pub use network::Traffic;
 pub use plan::network::{LinkQuality, NetworkPlan};
 pub use plan::profile::{Profile, UnknownProfile};
 pub use plan::shrink::{Omissions, Shrunk, shrink};
-pub use plan::{ClockPlan, DiskPlan, Plan, Rest, Ticks};
+pub use plan::{ClockPlan, DiskPlan, MinorityState, Plan, Ticks};
 pub use report::Report;
 pub use report::failure::{Failure, FailureKind};
 pub use report::reached::{RARE_PATHS, Reached};

@@ -109,7 +109,7 @@ impl Host {
             members: members.to_vec(),
         };
         let mut disk = WatchedDisk::new();
-        data::init(&mut disk, &identity, &node::first_entry(members)).expect("an empty disk takes a node");
+        data::init(&mut disk, &identity, &node::first_entry(members)).expect("init succeeds on an empty disk");
         disk.set_space(plan.disk_bytes[node]);
         Host {
             identity,

@@ -59,7 +59,7 @@ pub struct Plan {
     /// The order in which nodes are chosen for the majority that must serve while the others are in the state of `rest`.
     pub core_order: Vec<usize>,
     /// The state of each node that is not chosen.
-    pub rest: Vec<Rest>,
+    pub rest: Vec<MinorityState>,
     /// At each start the first node gets the disk of its previous start: a promise is broken on purpose, to show a failure.
     pub sabotage: bool,
 }
@@ -101,7 +101,7 @@ pub struct DiskPlan {
 
 /// The state of a node outside the majority while the majority must serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rest {
+pub enum MinorityState {
     Down,
     Paused,
     /// All its links are cut.
@@ -114,20 +114,27 @@ pub enum Rest {
     Restless,
 }
 
-impl Rest {
-    const ALL: [Rest; 6] = [Rest::Down, Rest::Paused, Rest::CutOff, Rest::InboundCut, Rest::OutboundCut, Rest::Restless];
+impl MinorityState {
+    const ALL: [MinorityState; 6] = [
+        MinorityState::Down,
+        MinorityState::Paused,
+        MinorityState::CutOff,
+        MinorityState::InboundCut,
+        MinorityState::OutboundCut,
+        MinorityState::Restless,
+    ];
 }
 
 /// Completes a sentence that begins with `n3 is`.
-impl fmt::Display for Rest {
+impl fmt::Display for MinorityState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Rest::Down => "down",
-            Rest::Paused => "paused",
-            Rest::CutOff => "cut off",
-            Rest::InboundCut => "cut off from incoming messages",
-            Rest::OutboundCut => "cut off from outgoing messages",
-            Rest::Restless => "in a crash loop",
+            MinorityState::Down => "down",
+            MinorityState::Paused => "paused",
+            MinorityState::CutOff => "cut off",
+            MinorityState::InboundCut => "cut off from incoming messages",
+            MinorityState::OutboundCut => "cut off from outgoing messages",
+            MinorityState::Restless => "in a crash loop",
         })
     }
 }
@@ -233,7 +240,7 @@ impl Plan {
         let mut rng = stream(seed, "core");
         let mut core_order: Vec<usize> = (0..node_count).collect();
         rng.shuffle(&mut core_order);
-        let rest = (0..node_count).map(|_| Rest::ALL[rng.usize(0..Rest::ALL.len())]).collect();
+        let rest = (0..node_count).map(|_| MinorityState::ALL[rng.usize(0..MinorityState::ALL.len())]).collect();
         let mut plan = Plan {
             seed,
             profile,

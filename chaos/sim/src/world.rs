@@ -22,7 +22,7 @@ use crate::clients::operator::PendingChange;
 use crate::clients::{clerks, connections, hostile, operator};
 use crate::cluster::Conditions;
 use crate::faults::inject::Triggers;
-use crate::faults::lost_majority::Former;
+use crate::faults::lost_majority::LostCluster;
 use crate::faults::{inject, moves, recovery};
 use crate::machine::{Host, process, programs};
 use crate::network::addresses::{Address, Addresses};
@@ -72,7 +72,7 @@ pub(crate) struct World {
     /// Places for which a new machine has still to join the new cluster.
     pub(crate) joins_due: Vec<usize>,
     /// The cluster before the last one that was recovered.
-    pub(crate) former: Option<Box<Former>>,
+    pub(crate) former: Option<Box<LostCluster>>,
 }
 
 impl World {

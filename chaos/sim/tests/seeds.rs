@@ -2,7 +2,7 @@
 //! gives another run when plans are drawn differently.
 
 use effort::share;
-use sim::{Cut, Effect, Fault, LinkQuality, Moment, Plan, Planned, Profile, Report, Rest, Target};
+use sim::{Cut, Effect, Fault, LinkQuality, MinorityState, Moment, Plan, Planned, Profile, Report, Target};
 use wire::LEVEL_MAX;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
@@ -265,7 +265,7 @@ fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
     for seed in 1..=share(20) {
         let cut = Fault::CrashLoop { target: Target::All, steps: vec![0, 0], down_us: 70_000 };
         let plan = story(seed, [(7_920_000, cut)]);
-        let rest = vec![Rest::Paused; plan.node_count];
+        let rest = vec![MinorityState::Paused; plan.node_count];
         let report = run(&Plan { rest, ..plan });
         assert!(report.effects[Effect::RecoveryInterrupted] > 0, "{report:?}");
     }

@@ -7,11 +7,11 @@ use crate::journal::Undo;
 #[derive(Debug)]
 pub(super) struct Damage {
     pub(super) node: usize,
-    pub(crate) how: How,
+    pub(crate) how: DamageKind,
 }
 
 #[derive(Debug)]
-pub(crate) enum How {
+pub(crate) enum DamageKind {
     /// By a step of the undo journal.
     Journalled(u64, Undo),
     /// Its data was moved to this path, and a small disk may be mounted in its place. The node has not been started since.

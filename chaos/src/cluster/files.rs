@@ -14,9 +14,9 @@ use clerk::{ClerkError, MemberChange};
 use launcher::ProcessState;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-use super::damage::{Damage, How};
+use super::damage::{Damage, DamageKind};
 use super::{Cluster, LOOK};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::ProcessFault;
 use crate::fault::effect::Effect;
 use crate::journal::Undo;
@@ -44,7 +44,7 @@ impl Cluster {
         let name = self.nodes[at].name.clone();
         let cannot = |what: &'static str| {
             let name = name.clone();
-            move |error: io::Error| Ending::Io.says(format!("{name}: cannot {what}: {error}"))
+            move |error: io::Error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
         };
         match fault {
             ProcessFault::Truncate(_) | ProcessFault::Flip => {
@@ -66,7 +66,7 @@ impl Cluster {
                 let offset = start as u64;
                 let undo = Undo::PutBack { file: file.clone(), offset, bytes: old.clone() };
                 let step = self.journal.begin(undo.clone()).map_err(cannot("write the undo journal for it"))?;
-                damages.push(Damage { node: at, how: How::Journalled(step, undo) });
+                damages.push(Damage { node: at, how: DamageKind::Journalled(step, undo) });
                 if fault == ProcessFault::Flip {
                     let turned = old[0] ^ 1 << self.random.u32(0..8);
                     write_at(&file, offset, &[turned]).map_err(cannot("damage a file"))?;
@@ -78,7 +78,7 @@ impl Cluster {
                 if self.accepts_its_disk(at)? {
                     damages.pop(); // accepted damage must not be undone, even if writing the journal fails
                     if self.is_refused(at)? {
-                        damages.push(Damage { node: at, how: How::Forgotten });
+                        damages.push(Damage { node: at, how: DamageKind::Forgotten });
                     }
                     self.journal.end(step).map_err(cannot("write the undo journal for it"))?;
                 }
@@ -88,7 +88,7 @@ impl Cluster {
                 effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
                 let undo = Undo::MoveBack { from: aside.clone(), to: dir.clone() };
                 let step = self.journal.begin(undo.clone()).map_err(cannot("write the undo journal for it"))?;
-                damages.push(Damage { node: at, how: How::Journalled(step, undo) });
+                damages.push(Damage { node: at, how: DamageKind::Journalled(step, undo) });
                 std::fs::rename(&dir, &aside).map_err(cannot("move its directory"))?;
                 self.init_node(at)?;
                 effect.down_ms += self.start_after(at)?;
@@ -100,14 +100,14 @@ impl Cluster {
                 // does the small disk, and an empty directory is left, on which no node starts.
                 let room = size_of(&dir).map_err(cannot("read its directory"))? + ROOM;
                 std::fs::rename(&dir, &aside).map_err(cannot("move its directory"))?;
-                damages.push(Damage { node: at, how: How::Aside(aside.clone()) });
+                damages.push(Damage { node: at, how: DamageKind::Aside(aside.clone()) });
                 std::fs::create_dir(&dir).map_err(cannot("make a directory for a small disk"))?;
                 let options = format!("size={room},mode=0700");
                 mount(Some("chaos"), &dir, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
-                    .map_err(|errno| Ending::Unsupported.says(format!("cannot mount a small disk: {errno}")))?;
+                    .map_err(|errno| Exit::Unsupported.with_message(format!("cannot mount a small disk: {errno}")))?;
                 copy(&aside, &dir).map_err(cannot("copy its directory"))?;
                 damages.pop();
-                damages.push(Damage { node: at, how: How::SmallDisk(aside) });
+                damages.push(Damage { node: at, how: DamageKind::SmallDisk(aside) });
                 effect.down_ms += self.start_after(at)?;
                 self.accepts_its_disk(at)?;
                 effect.bytes_filled += fill(&dir.join(FILLER)).map_err(cannot("fill its disk"))?;
@@ -135,7 +135,7 @@ impl Cluster {
     /// A node that runs.
     pub(super) fn running(&self) -> Result<usize, Failure> {
         let running = self.nodes.iter().position(|node| node.state() == ProcessState::Running);
-        running.ok_or_else(|| Ending::Inconclusive.says("no node runs"))
+        running.ok_or_else(|| Exit::Inconclusive.with_message("no node runs"))
     }
 
     /// Deletes the directory of a node that is down, and makes one for the new member that this change announces. `member` runs, and invites it.
@@ -143,9 +143,9 @@ impl Cluster {
         let (name, dir) = (self.nodes[at].name.clone(), self.nodes[at].data_dir.clone());
         let cannot = |what: &'static str| {
             let name = name.clone();
-            move |error: io::Error| Ending::Io.says(format!("{name}: cannot {what}: {error}"))
+            move |error: io::Error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
         };
-        let late = |error| Ending::Late.says(format!("{name} cannot become a new member: {error}"));
+        let late = |error| Exit::Late.with_message(format!("{name} cannot become a new member: {error}"));
         self.await_for(REPLACE_WAIT, |cluster| match cluster.clerk_for(REPLACE_WAIT)?.change_members(change.clone()) {
             Ok(_) => Ok(Ok(())),
             // A voter that waits for a slow sync does not answer the leader in time.
@@ -163,18 +163,18 @@ impl Cluster {
         let name = self.nodes[damage.node].name.clone();
         let cannot = |what: &'static str| {
             let name = name.clone();
-            move |error: io::Error| Ending::Io.says(format!("{name}: cannot {what}: {error}"))
+            move |error: io::Error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
         };
         self.nodes[damage.node].kill()?;
         let dir = self.nodes[damage.node].data_dir.clone();
         match &damage.how {
-            How::Journalled(step, undo) => {
+            DamageKind::Journalled(step, undo) => {
                 undo.files().map_err(cannot("put its files back"))?;
                 self.journal.end(*step).map_err(cannot("write the undo journal for it"))?;
             }
-            How::Forgotten => self.replace(damage.node, &mut Effect::default())?,
-            How::Removed => self.add_again(damage.node)?,
-            How::Aside(aside) => {
+            DamageKind::Forgotten => self.replace(damage.node, &mut Effect::default())?,
+            DamageKind::Removed => self.add_again(damage.node)?,
+            DamageKind::Aside(aside) => {
                 if is_mounted(&dir).map_err(cannot("look at its disk"))? {
                     umount2(&dir, MntFlags::MNT_DETACH).map_err(|errno| cannot("unmount its disk")(errno.into()))?;
                 }
@@ -182,7 +182,7 @@ impl Cluster {
                 undo.files().map_err(cannot("put its files back"))?;
             }
             // An earlier attempt may have stopped after any of these steps.
-            How::SmallDisk(aside) => {
+            DamageKind::SmallDisk(aside) => {
                 let after = dir.with_file_name(format!("{name}.after"));
                 if is_mounted(&dir).map_err(cannot("look at its disk"))? {
                     gone(std::fs::remove_file(dir.join(FILLER))).map_err(cannot("free its disk"))?;
@@ -208,7 +208,7 @@ impl Cluster {
                 return Ok(true);
             }
             if Instant::now() > deadline {
-                return Err(Ending::Late.says(format!("it neither answers nor exits: {}", self.nodes[at].last_words())));
+                return Err(Exit::Late.with_message(format!("it neither answers nor exits: {}", self.nodes[at].last_words())));
             }
             // sleeps because a refused connection comes back at once
             std::thread::sleep(LOOK);

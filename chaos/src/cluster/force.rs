@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::damage::Damage;
 use super::record::{Event, Line};
 use super::{Cluster, Node};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::effect::Effect;
 use crate::fault::shape::{
     Shape, {self},
@@ -48,7 +48,7 @@ pub(crate) struct Healed {
 
 /// An active fault, for output.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Described {
+pub(crate) struct FaultStatus {
     pub(crate) id: u64,
     /// The words of the request.
     pub(crate) fault: String,
@@ -110,7 +110,7 @@ impl Cluster {
             }
         };
         let targets: Vec<String> = hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect();
-        let mut force = InForce { id, fault: fault.clone(), targets: targets.clone(), begun, until, affected, done };
+        let mut force = ActiveFault { id, fault: fault.clone(), targets: targets.clone(), begun, until, affected, done };
         let outcome = match fault {
             Fault::Process(fault, _) => self.break_nodes(&mut force, *fault, &hosts),
             _ => Ok(()),
@@ -126,7 +126,7 @@ impl Cluster {
         Ok(Injected { id, fault: fault.to_string(), targets, over })
     }
 
-    fn record_begin(&mut self, force: &InForce) -> Result<(), Failure> {
+    fn record_begin(&mut self, force: &ActiveFault) -> Result<(), Failure> {
         let links = if let Affected::Links { links, .. } = &force.affected { Some(links.len()) } else { None };
         let backend = links.map(|_| self.network.backend());
         let (id, fault, targets) = (force.id, force.fault.to_string(), &force.targets);
@@ -135,18 +135,18 @@ impl Cluster {
     }
 
     /// Undoes a fault that has failed halfway. If that fails too, the fault stays active, so that it can be healed later.
-    fn take_back(&mut self, mut force: InForce, failure: Failure) -> Failure {
+    fn take_back(&mut self, mut force: ActiveFault, failure: Failure) -> Failure {
         let Err(second) = self.release(&mut force) else { return failure };
         let id = force.id;
         force.until = None;
         self.in_force.push(force);
-        failure.ending.says(format!("{failure}; undoing it failed, too, so it stays in force as fault {id}: {second}"))
+        failure.exit.with_message(format!("{failure}; undoing it failed, too, so it stays in force as fault {id}: {second}"))
     }
 
     /// Undoes one fault. If that fails, the fault stays active.
     pub(crate) fn heal(&mut self, id: u64) -> Result<Healed, Failure> {
         let at = self.in_force.iter().position(|force| force.id == id);
-        let at = at.ok_or_else(|| Ending::Usage.says(format!("no fault {id} is in force")))?;
+        let at = at.ok_or_else(|| Exit::Usage.with_message(format!("no fault {id} is in force")))?;
         // Removed from the list first, so that the policies of its links are computed from the remaining faults.
         let mut force = self.in_force.remove(at);
         if let Err(failure) = self.release(&mut force) {
@@ -168,10 +168,10 @@ impl Cluster {
     }
 
     /// The active faults, the oldest first.
-    pub(crate) fn faults(&self) -> Vec<Described> {
+    pub(crate) fn faults(&self) -> Vec<FaultStatus> {
         let now = Instant::now();
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let describe = |force: &InForce| Described {
+        let describe = |force: &ActiveFault| FaultStatus {
             id: force.id,
             fault: force.fault.to_string(),
             targets: force.targets.clone(),
@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     /// The same with their effects so far. This may query the firewall of every host.
-    pub(crate) fn faults_with_effects(&mut self) -> Result<Vec<Described>, Failure> {
+    pub(crate) fn faults_with_effects(&mut self) -> Result<Vec<FaultStatus>, Failure> {
         let mut faults = self.faults();
         let forces = std::mem::take(&mut self.in_force);
         let effects: Result<Vec<Effect>, Failure> = forces.iter().map(|force| self.effect_until_now(force)).collect();
@@ -194,7 +194,7 @@ impl Cluster {
         Ok(faults)
     }
 
-    fn effect_until_now(&mut self, force: &InForce) -> Result<Effect, Failure> {
+    fn effect_until_now(&mut self, force: &ActiveFault) -> Result<Effect, Failure> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let down = |nodes: &[Node], at: usize| nodes[at].down_since().map_or(0, |since| ms(since.elapsed()));
         let mut effect = force.done;
@@ -220,7 +220,7 @@ impl Cluster {
     /// Deadlines and crash loops.
     pub(super) fn turn_faults(&mut self) -> Result<(), Failure> {
         let now = Instant::now();
-        let is_due = |force: &&InForce| force.until.is_some_and(|until| until <= now);
+        let is_due = |force: &&ActiveFault| force.until.is_some_and(|until| until <= now);
         let due: Vec<u64> = self.in_force.iter().filter(is_due).map(|force| force.id).collect();
         let mut outcome = Ok(());
         for id in due {
@@ -256,21 +256,22 @@ impl Cluster {
         let hosts = self.resolve(target)?;
         for at in &hosts {
             let name = &self.network.hosts()[*at].name;
-            let node = self.nodes.get_mut(*at).ok_or_else(|| Ending::Usage.says(format!("{name} is a client's host and runs no node")))?;
+            let node =
+                self.nodes.get_mut(*at).ok_or_else(|| Exit::Usage.with_message(format!("{name} is a client's host and runs no node")))?;
             node.notice_end();
             if let Some(holder) = self.in_force.iter().find(|force| force.affected.holds(*at)) {
-                return Err(Ending::Inconclusive.says(format!("{name} is already affected by fault {}: {}", holder.id, holder.fault)));
+                return Err(Exit::Inconclusive.with_message(format!("{name} is already affected by fault {}: {}", holder.id, holder.fault)));
             }
             if self.nodes[*at].state() != ProcessState::Running {
-                return Err(Ending::Inconclusive.says(format!("not running: {}", self.nodes[*at].last_words())));
+                return Err(Exit::Inconclusive.with_message(format!("not running: {}", self.nodes[*at].last_words())));
             }
         }
         Ok(hosts)
     }
 
     /// A node is listed as affected whenever it may have been changed, so that it can be restored after an error, too.
-    fn break_nodes(&mut self, force: &mut InForce, fault: ProcessFault, hosts: &[usize]) -> Result<(), Failure> {
-        let InForce { id, affected, done, .. } = force;
+    fn break_nodes(&mut self, force: &mut ActiveFault, fault: ProcessFault, hosts: &[usize]) -> Result<(), Failure> {
+        let ActiveFault { id, affected, done, .. } = force;
         match affected {
             Affected::Links { .. } | Affected::Loop { .. } => {}
             Affected::Down { nodes } if fault == ProcessFault::Recover => {
@@ -362,7 +363,7 @@ impl Cluster {
         links.sort_unstable();
         links.dedup(); // a link that is listed twice would be counted twice
         if links.is_empty() {
-            return Err(Ending::Usage.says("that affects no link of this cluster"));
+            return Err(Exit::Usage.with_message("that affects no link of this cluster"));
         }
         let before = links.iter().map(|(from, to)| self.network.counters(*from, *to)).collect::<Result<_, _>>()?;
         let changes = links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to).and(policy)));
@@ -373,7 +374,7 @@ impl Cluster {
 
     /// The combined policy of all active faults on a link.
     fn policy_of(&self, from: usize, to: usize) -> Policy {
-        let on_it = |force: &InForce| match &force.affected {
+        let on_it = |force: &ActiveFault| match &force.affected {
             Affected::Links { links, policy, .. } if links.contains(&(from, to)) => Some(*policy),
             _ => None,
         };
@@ -398,7 +399,7 @@ impl Cluster {
             Shape::Apart(target) => {
                 let group = self.resolve(target)?;
                 if group.iter().any(|at| *at >= self.options.nodes) {
-                    return Err(Ending::Usage.says("a partition is between nodes; `partition clients n1` cuts clients off"));
+                    return Err(Exit::Usage.with_message("a partition is between nodes; `partition clients n1` cuts clients off"));
                 }
                 let pairs = shape::apart(&group, &all);
                 (group, pairs)
@@ -427,7 +428,7 @@ impl Cluster {
     }
 
     /// Undoes the rest of a fault. After an error it can be called again, and continues.
-    fn release(&mut self, force: &mut InForce) -> Result<(), Failure> {
+    fn release(&mut self, force: &mut ActiveFault) -> Result<(), Failure> {
         if let Affected::Links { links, .. } = &force.affected {
             let effect = self.effect_until_now(force)?;
             let changes: Vec<_> = links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to))).collect();
@@ -435,7 +436,7 @@ impl Cluster {
             force.done = effect;
             return Ok(());
         }
-        let InForce { fault, affected, done, .. } = force;
+        let ActiveFault { fault, affected, done, .. } = force;
         match affected {
             Affected::Links { .. } => {}
             Affected::Down { nodes } => self.start_all(nodes, done)?,
@@ -505,14 +506,14 @@ fn policy(fault: LinkFault) -> Policy {
 }
 
 fn unrecorded(error: std::io::Error) -> Failure {
-    Ending::Io.says(format!("cannot write faults.jsonl: {error}"))
+    Exit::Io.with_message(format!("cannot write faults.jsonl: {error}"))
 }
 
 /// (from, to), by host number.
 pub(crate) type Link = (usize, usize);
 
 #[derive(Debug)]
-pub(super) struct InForce {
+pub(super) struct ActiveFault {
     pub(crate) id: u64,
     pub(crate) fault: Fault,
     pub(crate) targets: Vec<String>,

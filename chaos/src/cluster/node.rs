@@ -10,8 +10,8 @@ use launcher::{ProcessState, describe_exit};
 use nix::sys::signal::Signal;
 
 use crate::cluster::Options;
-use crate::ending::{Ending, Failure};
-use crate::here::is_stopped;
+use crate::exit::{Exit, Failure};
+use crate::external::is_stopped;
 use crate::host::processes::Processes;
 use crate::host::world::Host;
 use crate::journal::MARK;
@@ -127,7 +127,7 @@ impl Node {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&output.stderr);
-        Err(Ending::Io.says(format!("{}: kvnode ended with {}: {}", self.name, describe_exit(output.status), said.trim())))
+        Err(Exit::Io.with_message(format!("{}: kvnode ended with {}: {}", self.name, describe_exit(output.status), said.trim())))
     }
 
     /// `kvnode run`. Appends to the existing log file.
@@ -186,7 +186,7 @@ impl Node {
         let deadline = Instant::now() + SIGNAL_WAIT;
         while self.is_stopped() != stopped {
             if Instant::now() > deadline {
-                return Err(Ending::Io.says(format!("{} does not {}", self.name, if stopped { "stop" } else { "continue" })));
+                return Err(Exit::Io.with_message(format!("{} does not {}", self.name, if stopped { "stop" } else { "continue" })));
             }
             std::thread::yield_now();
         }
@@ -219,6 +219,6 @@ impl Node {
 
     fn cannot(&self, what: &'static str) -> impl Fn(std::io::Error) -> Failure + use<> {
         let name = self.name.clone();
-        move |error| Ending::Io.says(format!("{name}: cannot {what}: {error}"))
+        move |error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clerk::{ClerkError, MemberChange};
 
 use super::Cluster;
-use super::damage::{Damage, How};
-use crate::ending::{Ending, Failure};
+use super::damage::{Damage, DamageKind};
+use crate::exit::{Exit, Failure};
 use crate::fault::effect::Effect;
 use crate::fault::target::Target;
 
@@ -21,14 +21,14 @@ impl Cluster {
         let to = match to.map(|to| self.resolve(to)).transpose()?.as_deref() {
             None => None,
             Some([at]) if *at < self.nodes.len() => Some(self.nodes[*at].name.clone()),
-            Some(_) => return Err(Ending::Usage.says("leadership is transferred to one node")),
+            Some(_) => return Err(Exit::Usage.with_message("leadership is transferred to one node")),
         };
         let before = self.leader()?;
         let transferred = self.clerk_for(CHANGE_WAIT)?.transfer_leader(to.as_deref());
         let leader = transferred.map_err(|error| not_possible("leadership was not transferred", &error))?;
         let name = self.overview()?.name_of(leader);
         let after = self.nodes.iter().position(|node| node.name == name);
-        let after = after.ok_or_else(|| Ending::Inconclusive.says(format!("{name} leads, which is not a node of this cluster")))?;
+        let after = after.ok_or_else(|| Exit::Inconclusive.with_message(format!("{name} leads, which is not a node of this cluster")))?;
         Ok((after, after != before))
     }
 
@@ -39,7 +39,7 @@ impl Cluster {
         // Undoing a removal kills the node, which the majority may need if the removal was declined.
         let is_unchanged = matches!(removed, Err(ClerkError::Declined { .. } | ClerkError::NotDone { .. }));
         if !is_unchanged {
-            damages.push(Damage { node: at, how: How::Removed });
+            damages.push(Damage { node: at, how: DamageKind::Removed });
         }
         let outcome = if is_unchanged { "was not removed" } else { "may have been removed" };
         removed.map(drop).map_err(|error| not_possible(&format!("{name} {outcome}"), &error))
@@ -64,12 +64,12 @@ impl Cluster {
             let overview = cluster.overview()?;
             let voters = overview.rows.iter().filter_map(|row| row.status()).filter(|status| status.voter).count();
             let are_all = voters == cluster.nodes.len();
-            Ok(if are_all { Ok(()) } else { Err(Ending::Late.says(format!("only {voters} of {} nodes vote", cluster.nodes.len()))) })
+            Ok(if are_all { Ok(()) } else { Err(Exit::Late.with_message(format!("only {voters} of {} nodes vote", cluster.nodes.len()))) })
         })
     }
 }
 
 /// The cluster may decline a change, for example because too many nodes are behind.
 fn not_possible(what: &str, error: &ClerkError) -> Failure {
-    Ending::Inconclusive.says(format!("{what}: {error}"))
+    Exit::Inconclusive.with_message(format!("{what}: {error}"))
 }

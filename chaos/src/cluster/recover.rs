@@ -5,7 +5,7 @@
 use clerk::MemberChange;
 
 use super::Cluster;
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::fault::effect::Effect;
 
 impl Cluster {

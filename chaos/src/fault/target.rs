@@ -30,7 +30,7 @@ pub(crate) enum Target {
 const WORDS: &str = "leader, follower, one, minority, majority, all, clients";
 
 /// The hosts among which a target is resolved.
-pub(crate) struct Scene<'a> {
+pub(crate) struct Topology<'a> {
     pub(crate) nodes: &'a [String],
     pub(crate) clients: &'a [String],
     /// The number of the leader, if there is one.
@@ -44,7 +44,7 @@ impl Target {
     }
 
     /// The names of the hosts, in order; an error if there is none.
-    pub(crate) fn resolve(&self, scene: &Scene<'_>, random: &mut Rng) -> Result<Vec<String>, String> {
+    pub(crate) fn resolve(&self, scene: &Topology<'_>, random: &mut Rng) -> Result<Vec<String>, String> {
         let nodes = scene.nodes;
         let mut drawn = |count: usize| {
             let mut numbers: Vec<usize> = (0..nodes.len()).collect();
@@ -126,7 +126,7 @@ mod tests {
     fn resolve(target: &str, leader: Option<usize>) -> Result<Vec<String>, String> {
         let nodes: Vec<String> = (1..=5).map(|number| format!("n{number}")).collect();
         let clients = ["c1".to_owned()];
-        target.parse::<Target>()?.resolve(&Scene { nodes: &nodes, clients: &clients, leader }, &mut Rng::with_seed(3))
+        target.parse::<Target>()?.resolve(&Topology { nodes: &nodes, clients: &clients, leader }, &mut Rng::with_seed(3))
     }
 
     #[test]

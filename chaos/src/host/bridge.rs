@@ -11,7 +11,7 @@ use std::process::Command;
 use super::link::{Counters, Policy};
 use super::programs;
 use super::world::{Host, NetNs};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 const BRIDGE: &str = "kvbr";
 
@@ -58,7 +58,7 @@ impl Bridge {
     pub(crate) fn set(&mut self, hosts: &[Host], changes: &[(usize, usize, Policy)]) -> Result<(), Failure> {
         if changes.iter().any(|(_, _, policy)| !policy.is_filter()) {
             let needed = "delay, jitter, reorder, duplicate and rate need TUN devices";
-            return Err(Ending::Unsupported.says(format!("{needed}, which this cluster does not have (`chaos doctor` says why)")));
+            return Err(Exit::Unsupported.with_message(format!("{needed}, which this cluster does not have (`chaos doctor` says why)")));
         }
         let mut at: Vec<usize> = changes.iter().map(|(_, to, _)| *to).collect();
         at.sort_unstable();
@@ -96,7 +96,7 @@ impl Bridge {
 }
 
 fn failed(error: io::Error) -> Failure {
-    Ending::Io.says(format!("the firewall of a host failed: {error}"))
+    Exit::Io.with_message(format!("the firewall of a host failed: {error}"))
 }
 
 /// All rules of one host, for `iptables-restore`, which replaces the old ones atomically.

@@ -11,7 +11,7 @@ use super::link::{Counters, Policy};
 use super::switch::Switch;
 use super::transit::Links;
 use super::tun::Tun;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 /// The links between all hosts, and the switching thread, which ends when this is dropped.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl Fabric {
         let links = Arc::new(Mutex::new(Links::new(addresses, seed)));
         let watched = Arc::downgrade(&links);
         let switch = thread::Builder::new().name("fabric".into()).spawn(move || Switch::new(tuns).work(&watched));
-        switch.map_err(|error| Ending::Unsupported.says(format!("no thread for the network: {error}")))?;
+        switch.map_err(|error| Exit::Unsupported.with_message(format!("no thread for the network: {error}")))?;
         Ok(Fabric { links })
     }
 

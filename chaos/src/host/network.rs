@@ -14,7 +14,7 @@ use super::link::{Counters, Policy};
 use super::programs;
 use super::tun::Tun;
 use super::world::{Host, NetNs};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 /// The maximum number of nodes, and of clients.
 pub(crate) const HOSTS_MAX: usize = 50;
@@ -48,7 +48,7 @@ impl Network {
     /// Creates the hosts. The calling thread must be in the run's own network namespace, which becomes the host `chaos`.
     pub(crate) fn make(nodes: usize, clients: usize, backend: Backend, seed: u64) -> Result<Network, Failure> {
         assert!(nodes <= HOSTS_MAX && clients <= HOSTS_MAX);
-        let cannot = |error: io::Error| Ending::Unsupported.says(format!("cannot create a network namespace: {error}"));
+        let cannot = |error: io::Error| Exit::Unsupported.with_message(format!("cannot create a network namespace: {error}"));
         let name = |prefix: &'static str| move |(number, address)| (format!("{prefix}{}", number + 1), address);
         let addresses = |first: u8| (first..).map(|last| Ipv4Addr::new(10, 117, 0, last));
         let named = (0..nodes).zip(addresses(1)).map(name("n")).chain((0..clients).zip(addresses(101)).map(name("c")));

@@ -19,7 +19,7 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitStatus, waitpid};
 
 use super::world::NetNs;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::journal::MARK;
 
 /// A command, its network namespace, and the channel for the child.
@@ -87,11 +87,11 @@ fn hold(mark: &str) -> io::Result<Child> {
 }
 
 fn no_processes(error: &dyn std::fmt::Display) -> Failure {
-    Ending::Unsupported.says(format!("cannot create a pid namespace: {error}"))
+    Exit::Unsupported.with_message(format!("cannot create a pid namespace: {error}"))
 }
 
 /// The work of the holder: it reaps orphans until its parent has ended.
-pub(crate) fn hold_until_alone() -> Result<Ending, Failure> {
+pub(crate) fn hold_until_alone() -> Result<Exit, Failure> {
     let _ = set_pdeathsig(Signal::SIGKILL); // the end of stdin has the same effect, unless another process has inherited the other end
     thread::spawn(|| {
         loop {
@@ -105,5 +105,5 @@ pub(crate) fn hold_until_alone() -> Result<Ending, Failure> {
         }
     });
     let _ = io::stdin().read_to_end(&mut Vec::new());
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }

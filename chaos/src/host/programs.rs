@@ -12,25 +12,25 @@ use std::process::{Command, Stdio};
 
 use nix::unistd::{AccessFlags, access};
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 /// A program in the directory of this one, otherwise in `PATH`.
 pub(crate) fn ours(name: &str) -> Result<PathBuf, Failure> {
-    launcher::find_program(name).map_err(|error| Ending::Usage.says(error))
+    launcher::find_program(name).map_err(|error| Exit::Usage.with_message(error))
 }
 
 /// A program that the user names, by its absolute path.
 pub(crate) fn given(path: &Path) -> Result<PathBuf, Failure> {
     let absolute = absolute(path)?;
     if !absolute.is_file() || access(&absolute, AccessFlags::X_OK).is_err() {
-        return Err(Ending::Usage.says(format!("{}: not an executable program", path.display())));
+        return Err(Exit::Usage.with_message(format!("{}: not an executable program", path.display())));
     }
     Ok(absolute)
 }
 
 /// A path as text. Records and the undo journal hold paths, and they are JSON.
 pub(crate) fn text(path: &Path) -> Result<&str, Failure> {
-    path.to_str().ok_or_else(|| Ending::Usage.says(format!("{}: the path of a cluster's directory must be UTF-8", path.display())))
+    path.to_str().ok_or_else(|| Exit::Usage.with_message(format!("{}: the path of a cluster's directory must be UTF-8", path.display())))
 }
 
 /// The program that the user has named, which must exist; otherwise the one found by [`ours`].
@@ -74,7 +74,7 @@ pub(crate) fn ip(lines: &str) -> io::Result<()> {
 
 /// The absolute path of a file that exists, for a process that will be somewhere else.
 pub(crate) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
-    path.canonicalize().map_err(|error| Ending::Usage.says(format!("{}: {error}", path.display())))
+    path.canonicalize().map_err(|error| Exit::Usage.with_message(format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
         let file = dir.path().join("kvnode");
         let refused = |path: &Path, why: &str| {
             let failure = given(path).unwrap_err();
-            assert!(failure.ending == Ending::Usage && failure.to_string().contains(why), "{failure}");
+            assert!(failure.exit == Exit::Usage && failure.to_string().contains(why), "{failure}");
         };
         refused(&file, "No such file");
         refused(dir.path(), "not an executable program");

@@ -8,7 +8,7 @@ use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::time::TimeSpec;
 
 use super::packet;
-use super::transit::{AtOnce, Links};
+use super::transit::{ImmediateAction, Links};
 use super::tun::Tun;
 
 /// The longest wait between two checks whether the thread must end.
@@ -64,13 +64,13 @@ impl Switch {
             // Multicast and the like: no host uses it.
             let Some(to) = links.addresses.iter().position(|known| *known == address) else { continue };
             match links.accept(from, to, packet, Instant::now()) {
-                AtOnce::Nothing => {}
-                AtOnce::Reset => {
+                ImmediateAction::Nothing => {}
+                ImmediateAction::Reset => {
                     let Some((back, forth)) = packet::resets(packet) else { continue };
                     self.tuns[from].send(&back);
                     forth.iter().for_each(|packet| self.tuns[to].send(packet));
                 }
-                AtOnce::Arrives { times } => (0..times).for_each(|_| self.tuns[to].send(packet)),
+                ImmediateAction::Arrives { times } => (0..times).for_each(|_| self.tuns[to].send(packet)),
             }
         }
     }

@@ -37,7 +37,7 @@ struct Link {
 
 /// The decision about a packet.
 #[derive(PartialEq, Eq, Debug)]
-enum Fate {
+enum PacketAction {
     Dropped,
     /// The packet is dropped, and its connection is reset.
     Reset,
@@ -84,23 +84,23 @@ impl Links {
     }
 
     /// Accepts a packet from a host. Returns the immediate action: nothing, if the packet is dropped or has to wait.
-    pub(super) fn accept(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> AtOnce {
+    pub(super) fn accept(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> ImmediateAction {
         let times = match self.fate(from, to, packet, now) {
-            Fate::Dropped => return AtOnce::Nothing,
-            Fate::Reset => return AtOnce::Reset,
-            Fate::Due(times) => times,
+            PacketAction::Dropped => return ImmediateAction::Nothing,
+            PacketAction::Reset => return ImmediateAction::Reset,
+            PacketAction::Due(times) => times,
         };
         let at = self.at(from, to);
         self.count += 1;
         // A packet behind a waiting one waits too, so that the order is kept.
         if self.all[at].flying == 0 && times.iter().all(|due| *due <= now) {
             self.all[at].newest = self.count;
-            return AtOnce::Arrives { times: times.len() };
+            return ImmediateAction::Arrives { times: times.len() };
         }
         self.all[at].flying += times.len();
         let flight = |due| Reverse(Flight { due, number: self.count, sent: now, from, to, packet: packet.to_vec() });
         self.flights.extend(times.into_iter().map(flight));
-        AtOnce::Nothing
+        ImmediateAction::Nothing
     }
 
     /// Removes the next packet that is due. Returns it unless the link has been cut since: a cut affects packets in transit too.
@@ -123,22 +123,22 @@ impl Links {
         }
     }
 
-    fn fate(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> Fate {
+    fn fate(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> PacketAction {
         let at = self.at(from, to);
         let Link { policy, counters, last_due, sent_at, .. } = &mut self.all[at];
         if policy.cut {
             counters.cut += 1;
-            return Fate::Dropped;
+            return PacketAction::Dropped;
         }
         if policy.reset {
             counters.reset += 1;
-            return Fate::Reset;
+            return PacketAction::Reset;
         }
         let random = &mut self.random;
         let mut happens = |part: f64| part > 0.0 && random.f64() < part;
         if happens(policy.loss) {
             counters.lost += 1;
-            return Fate::Dropped;
+            return PacketAction::Dropped;
         }
         let copies = if happens(policy.duplicate) { 2 } else { 1 };
         let is_held = happens(policy.reorder);
@@ -147,7 +147,7 @@ impl Links {
             let waits = sent_at.saturating_duration_since(now);
             if waits > RATE_QUEUE {
                 counters.queue_full += 1;
-                return Fate::Dropped;
+                return PacketAction::Dropped;
             }
             *sent_at = now + waits + time_to_send(packet.len(), rate);
             due = *sent_at;
@@ -162,7 +162,7 @@ impl Links {
         }
         counters.passed += 1;
         counters.duplicated += copies - 1;
-        Fate::Due((0..copies).map(|_| due).collect())
+        PacketAction::Due((0..copies).map(|_| due).collect())
     }
 }
 
@@ -172,7 +172,7 @@ fn time_to_send(len: usize, rate: u64) -> Duration {
 }
 
 /// The immediate action for a packet.
-pub(super) enum AtOnce {
+pub(super) enum ImmediateAction {
     Nothing,
     /// Reset its connection.
     Reset,
@@ -211,8 +211,8 @@ mod tests {
     fn arrivals(policy: Policy, count: u32) -> (Vec<Vec<u128>>, Counters) {
         let (mut links, start) = links(policy);
         let due = |(fate, _)| match fate {
-            Fate::Due(times) => times.into_iter().map(|due| (due - start).as_millis()).collect(),
-            Fate::Dropped | Fate::Reset => Vec::new(),
+            PacketAction::Due(times) => times.into_iter().map(|due| (due - start).as_millis()).collect(),
+            PacketAction::Dropped | PacketAction::Reset => Vec::new(),
         };
         let fates: Vec<_> = (0..count).map(|number| (links.fate(0, 1, &[0; 1000], start + MS * number), number)).collect();
         (fates.into_iter().map(due).collect(), links.all[1].counters)
@@ -228,8 +228,8 @@ mod tests {
     #[test]
     fn a_cut_is_one_way_and_counted() {
         let (mut links, now) = links(Policy { cut: true, ..Policy::default() });
-        assert_eq!(links.fate(0, 1, &[0; 40], now), Fate::Dropped);
-        assert_eq!(links.fate(1, 0, &[0; 40], now), Fate::Due(vec![now.max(links.all[2].last_due)]));
+        assert_eq!(links.fate(0, 1, &[0; 40], now), PacketAction::Dropped);
+        assert_eq!(links.fate(1, 0, &[0; 40], now), PacketAction::Due(vec![now.max(links.all[2].last_due)]));
         assert_eq!((links.all[1].counters.cut, links.all[2].counters.passed), (1, 1));
     }
 
@@ -254,7 +254,7 @@ mod tests {
     fn healing_a_long_delay_releases_the_delayed_packets() {
         let (mut links, start) = links(Policy { delay: 40_000 * MS, ..Policy::default() });
         for number in 0..3 {
-            assert!(matches!(links.accept(0, 1, &[number], start + MS * u32::from(number)), AtOnce::Nothing));
+            assert!(matches!(links.accept(0, 1, &[number], start + MS * u32::from(number)), ImmediateAction::Nothing));
         }
         assert!(landed(&mut links, start + 3000 * MS).is_empty());
         let counted = |links: &Links, after: u32| {
@@ -265,9 +265,9 @@ mod tests {
 
         links.set(0, 1, Policy::default(), start + 3000 * MS);
         // A packet that arrives before the switch has delivered them waits behind them.
-        assert!(matches!(links.accept(0, 1, &[3], start + 3001 * MS), AtOnce::Nothing));
+        assert!(matches!(links.accept(0, 1, &[3], start + 3001 * MS), ImmediateAction::Nothing));
         assert_eq!(landed(&mut links, start + 3001 * MS), [0, 1, 2, 3]);
-        assert!(matches!(links.accept(0, 1, &[4], start + 3002 * MS), AtOnce::Arrives { times: 1 }));
+        assert!(matches!(links.accept(0, 1, &[4], start + 3002 * MS), ImmediateAction::Arrives { times: 1 }));
         assert_eq!(counted(&links, 60_000), (3, 3001 + 3000 + 2999));
     }
 
@@ -289,7 +289,7 @@ mod tests {
         links.accept(0, 1, &[0; 1000], start);
         links.set(0, 1, Policy::default(), start + MS);
         assert_eq!(landed(&mut links, start + MS), [0]);
-        assert!(matches!(links.accept(0, 1, &[1; 1000], start + MS), AtOnce::Arrives { times: 1 }));
+        assert!(matches!(links.accept(0, 1, &[1; 1000], start + MS), ImmediateAction::Arrives { times: 1 }));
         links.set(0, 1, Policy { rate: Some(1_000_000), ..Policy::default() }, start + 2 * MS);
         links.accept(0, 1, &[2; 1000], start + 2 * MS);
         assert_eq!(landed(&mut links, start + 3 * MS), [2], "nor does what is sent later");
@@ -312,7 +312,7 @@ mod tests {
         for number in 0..count {
             let now = start + MS * u32::from(number);
             order.extend(landed(&mut links, now));
-            if let AtOnce::Arrives { times } = links.accept(0, 1, &[number], now) {
+            if let ImmediateAction::Arrives { times } = links.accept(0, 1, &[number], now) {
                 order.extend(vec![number; times]);
             }
         }

@@ -9,7 +9,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getgid, getuid};
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 /// The source of our privileges.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ fn become_root(user: u32, group: u32) -> io::Result<()> {
 }
 
 fn no_world(error: &dyn std::fmt::Display) -> Failure {
-    Ending::Unsupported.says(format!("cannot create namespaces ({error}): this needs root, or a kernel that lets users create them"))
+    Exit::Unsupported.with_message(format!("cannot create namespaces ({error}): this needs root, or a kernel that lets users create them"))
 }
 
 /// The network namespace of one host. It ends with the last descriptor and the last process in it.

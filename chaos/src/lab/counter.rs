@@ -7,7 +7,7 @@ use clerk::{Clerk, Options};
 
 use super::parameters::NEVER;
 use super::stage::{Caller, Stage, Work, broken};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 const COUNTER: &str = "counter";
 /// The labs' own time limit for a counter to be equal on all nodes.
@@ -30,13 +30,15 @@ fn wait_counter(stage: &mut Stage, nodes: &[String], count: u64) -> Result<(), F
     for name in nodes {
         let node = stage.cluster.nodes().iter().find(|node| node.name == *name).expect("a node");
         let options = Options { timeout: Duration::from_secs(1), ..Options::default() };
-        let clerk = Clerk::new([node.client_addr.clone()], options).map_err(|error| Ending::Internal.says(error))?;
+        let clerk = Clerk::new([node.client_addr.clone()], options).map_err(|error| Exit::Internal.with_message(error))?;
         loop {
             let found = clerk.get_stale(COUNTER).map(|reading| reading.value.map_or(0, |value| value.version));
             match found {
                 Ok(found) if found == count => break,
                 Ok(found) if found > count => return Err(broken(format!("{name} counts {found} after {count} increments"))),
-                _ if Instant::now() > deadline => return Err(Ending::Late.says(format!("{name} does not count to {count}: {found:?}"))),
+                _ if Instant::now() > deadline => {
+                    return Err(Exit::Late.with_message(format!("{name} does not count to {count}: {found:?}")));
+                }
                 _ => stage.pass(Duration::from_millis(10))?,
             }
         }

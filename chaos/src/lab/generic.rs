@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use super::parameters::{Length, NEVER, Parameters};
 use super::stage::{Caller, Stage, Stop, broken};
-use crate::ending::Failure;
+use crate::exit::Failure;
 
 /// The minimum number of writes per client and round.
 const WRITES_MIN: usize = 2;

@@ -6,7 +6,7 @@ use checker::{Answer, Outcome};
 
 use super::parameters::NEVER;
 use super::stage::{Caller, Stage, Stop, broken};
-use crate::ending::Failure;
+use crate::exit::Failure;
 
 const LOCK: &str = "lock";
 /// The key that the lock protects: empty unless a client holds the lock.

@@ -6,7 +6,7 @@ use checker::{Answer, Call, Outcome};
 
 use super::parameters::NEVER;
 use super::stage::{Caller, Stage, Work, broken};
-use crate::ending::Failure;
+use crate::exit::Failure;
 
 const KEY: &str = "1";
 /// How long the minority is watched, as in the labs. The labs' limit of 3 s for the calls after the partition is tested in virtual time: here

@@ -5,14 +5,14 @@ use fastrand::Rng;
 
 use super::parameters::{Length, Parameters};
 use super::stage::{Caller, Stage, Stop, broken};
-use crate::ending::Failure;
+use crate::exit::Failure;
 
 /// The number of keys in the cases with random keys.
 const KEYS: usize = 100;
 
 /// The results of one client's puts.
 #[derive(Clone, Copy, Default)]
-struct Told {
+struct PutCounts {
     done: u64,
     refused: u64,
     maybe: u64,
@@ -21,7 +21,7 @@ struct Told {
 pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<String, Failure> {
     let mut stage = Stage::new(parameters.servers, parameters.unreliable, parameters.max_log, seed)?;
     let keys = if parameters.random_keys { KEYS } else { 1 };
-    let mut all = Told::default();
+    let mut all = PutCounts::default();
     for round in 0..length.rounds {
         let stop = Stop::default();
         let mut clients = Vec::new();
@@ -31,7 +31,7 @@ pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<
             clients.push(stage.spawn(["c1", "c2"][number % 2], move || client.fight())?);
         }
         for told in stage.round(parameters, length.load, &stop, clients)? {
-            all = Told { done: all.done + told.done, refused: all.refused + told.refused, maybe: all.maybe + told.maybe };
+            all = PutCounts { done: all.done + told.done, refused: all.refused + told.refused, maybe: all.maybe + told.maybe };
         }
         let mut independent = stage.client(parameters.clients);
         let mut versions = 0;
@@ -45,7 +45,7 @@ pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<
     }
     stage.converge()?;
     let calls = stage.judge()?;
-    let Told { done, refused, maybe } = all;
+    let PutCounts { done, refused, maybe } = all;
     let log = stage.longest_log();
     Ok(format!("{} rounds, {calls} calls, {done} puts, {refused} refused, {maybe} maybe, longest log {log} bytes", length.rounds))
 }
@@ -63,8 +63,8 @@ struct Client {
 }
 
 impl Client {
-    fn fight(mut self) -> Result<Told, Failure> {
-        let mut told = Told::default();
+    fn fight(mut self) -> Result<PutCounts, Failure> {
+        let mut told = PutCounts::default();
         let mut writes = 0;
         // On a slow machine a client goes on until at least one put has succeeded.
         while !self.stop.came() || told.done == 0 {

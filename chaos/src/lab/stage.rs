@@ -6,12 +6,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
-use clerk::{Ask, Clerk, Expect, Options as ClerkOptions, Overview};
+use clerk::{Clerk, Expect, Options as ClerkOptions, Overview, Request};
 use fastrand::Rng;
 
 use super::parameters::{MaxLog, Parameters};
 use crate::cluster::{Cluster, Options};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::run::perform::{Ended, now_ns, perform, perform_ask};
 
@@ -39,7 +39,7 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) fn new(servers: usize, unreliable: bool, max_log: MaxLog, seed: u64) -> Result<Stage, Failure> {
-        let dir = tempfile::tempdir().map_err(|error| Ending::Io.says(format!("no temporary directory: {error}")))?;
+        let dir = tempfile::tempdir().map_err(|error| Exit::Io.with_message(format!("no temporary directory: {error}")))?;
         let start = Instant::now();
         let max_log_bytes = max_log.map_or("-1".to_owned(), |bytes| bytes.to_string());
         let mut cluster = Cluster::start(Options {
@@ -76,7 +76,7 @@ impl Stage {
 
     /// Injects a fault; returns its number.
     pub(crate) fn inject(&mut self, words: &str) -> Result<u64, Failure> {
-        let fault = Fault::parse(&words.split(' ').collect::<Vec<_>>()).map_err(|error| Ending::Internal.says(error))?;
+        let fault = Fault::parse(&words.split(' ').collect::<Vec<_>>()).map_err(|error| Exit::Internal.with_message(error))?;
         Ok(self.cluster.inject(&fault, None)?.id)
     }
 
@@ -179,7 +179,7 @@ impl Stage {
         for client in clients {
             while !client.is_over() {
                 if Instant::now() >= deadline {
-                    return Err(Ending::Late.says(format!("a client has not finished within {FINISH_MAX:?}")));
+                    return Err(Exit::Late.with_message(format!("a client has not finished within {FINISH_MAX:?}")));
                 }
                 self.pass(Duration::from_millis(20))?;
             }
@@ -206,11 +206,11 @@ impl Stage {
         host: &str,
         work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
     ) -> Result<Work<T>, Failure> {
-        let cannot = |error: std::io::Error| Ending::Internal.says(format!("cannot start a client: {error}"));
+        let cannot = |error: std::io::Error| Exit::Internal.with_message(format!("cannot start a client: {error}"));
         let at = self.cluster.network().find(host).expect("a host of this cluster");
         let network = self.cluster.network().hosts()[at].network.try_clone().map_err(cannot)?;
         let thread = std::thread::spawn(move || {
-            network.enter().map_err(|error| Ending::Internal.says(format!("cannot enter a client's network: {error}")))?;
+            network.enter().map_err(|error| Exit::Internal.with_message(format!("cannot enter a client's network: {error}")))?;
             work()
         });
         Ok(Work(thread))
@@ -227,12 +227,12 @@ impl Stage {
     pub(crate) fn judge(&self) -> Result<usize, Failure> {
         let mut history = History::new();
         for op in self.ops.lock().expect("nobody panics with it").iter() {
-            history.push(op.clone()).map_err(|error| Ending::Internal.says(error))?;
+            history.push(op.clone()).map_err(|error| Exit::Internal.with_message(error))?;
         }
         match checker::check(&history, &Limits::default()) {
             Verdict::Linearizable => Ok(history.ops().len()),
             Verdict::Violation(violation) => Err(broken(violation)),
-            Verdict::Unknown(why) => Err(Ending::Unknown.says(why)),
+            Verdict::Unknown(why) => Err(Exit::Unknown.with_message(why)),
         }
     }
 
@@ -251,7 +251,7 @@ impl<T> Work<T> {
     }
 
     pub(crate) fn end(self) -> Result<T, Failure> {
-        self.0.join().unwrap_or_else(|_| Err(Ending::Internal.says("a client's thread panicked")))
+        self.0.join().unwrap_or_else(|_| Err(Exit::Internal.with_message("a client's thread panicked")))
     }
 }
 
@@ -293,8 +293,8 @@ impl Caller {
             Some((version, old)) => (Expect::Version(version), Some(old)),
             None => (Expect::Absent, None),
         };
-        let ask = Ask::from(wire::Op::Cas { key: key.as_bytes(), expect, value: &value });
-        self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, _| perform_ask(clerk, ask, timeout))
+        let request = Request::from(wire::Op::Cas { key: key.as_bytes(), expect, value: &value });
+        self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, _| perform_ask(clerk, request, timeout))
     }
 
     /// The version and value of a key.
@@ -322,13 +322,13 @@ impl Caller {
             Some(clerk) => clerk,
             none => {
                 let options = ClerkOptions { timeout: self.timeout, ..ClerkOptions::default() };
-                none.insert(Clerk::new(self.endpoints.clone(), options).map_err(|error| Ending::Internal.says(error))?)
+                none.insert(Clerk::new(self.endpoints.clone(), options).map_err(|error| Exit::Internal.with_message(error))?)
             }
         };
         let mut op = Op::new(self.number as u64, call, now_ns(self.start));
         let ended = make(clerk, &op.call);
         if let Some(error) = &ended.local {
-            return Err(Ending::Io.says(error));
+            return Err(Exit::Io.with_message(error));
         }
         ended.close(&mut op, now_ns(self.start));
         if op.outcome == Outcome::Unknown {
@@ -342,5 +342,5 @@ impl Caller {
 
 /// The failure of a case whose rule is violated.
 pub(super) fn broken(what: impl std::fmt::Display) -> Failure {
-    Ending::Violation.says(what)
+    Exit::Violation.with_message(what)
 }

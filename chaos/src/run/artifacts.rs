@@ -12,14 +12,14 @@ use std::time::SystemTime;
 use checker::Op;
 use serde::Serialize;
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 /// The file with the history of the clients.
 const HISTORY: &str = "history.jsonl";
 
 /// The error for a failed write.
 pub(crate) fn cannot_write(place: &Path, error: &io::Error) -> Failure {
-    Ending::Io.says(format!("cannot write to {}: {error}", place.display()))
+    Exit::Io.with_message(format!("cannot write to {}: {error}", place.display()))
 }
 
 /// The directory of a run, while it is written.

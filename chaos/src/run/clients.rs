@@ -15,13 +15,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use checker::{Op, Outcome};
-use clerk::{Ask, Clerk, ClerkError, Options, Token};
+use clerk::{Clerk, ClerkError, Options, Request, ResumeToken};
 use fastrand::Rng;
 
 use super::events::{Event, EventKind};
 use super::history_stats::STALE_SINCE_NS;
 use super::perform::{Ended, now_ns, perform_ask, settle};
-use super::workload::{Asked, Rotation, Script, Workload, has_cache, is_stale};
+use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
 
 /// The options of all clients of a run.
 #[derive(Clone)]
@@ -128,8 +128,8 @@ struct Client {
 /// A write of unknown outcome that will be settled later.
 struct Unsettled {
     op: Op,
-    ask: Ask,
-    token: Token,
+    request: Request,
+    token: ResumeToken,
     due: Instant,
     tries: usize,
 }
@@ -164,13 +164,13 @@ impl Client {
             if !knows_cluster {
                 self.script.forget(); // a new clerk may meet a recovered cluster, in which the same values have other versions
             }
-            let Asked { call, ask } = self.script.next();
+            let NextCall { call, request } = self.script.next();
             // A stale read may show the state of any earlier moment.
-            let begun = if is_stale(&ask) { STALE_SINCE_NS } else { now_ns(self.options.start) };
-            let ended = perform_ask(&clerk, ask.clone(), self.options.timeout);
+            let begun = if is_stale(&request) { STALE_SINCE_NS } else { now_ns(self.options.start) };
+            let ended = perform_ask(&clerk, request.clone(), self.options.timeout);
             let needs_new_clerk = ended.outcome == Outcome::Unknown || ended.is_refused;
             knows_cluster = !needs_new_clerk && (knows_cluster || matches!(ended.outcome, Outcome::Ok(_)));
-            self.record(Op::new(self.name().as_str(), call, begun), ask, ended)?;
+            self.record(Op::new(self.name().as_str(), call, begun), request, ended)?;
             if needs_new_clerk {
                 self.incarnation += 1;
                 clerk = self.clerk()?;
@@ -209,7 +209,7 @@ impl Client {
         Clerk::new(endpoints, options).map_err(|error: ClerkError| error.to_string())
     }
 
-    fn record(&mut self, mut op: Op, ask: Ask, ended: Ended) -> Result<(), String> {
+    fn record(&mut self, mut op: Op, request: Request, ended: Ended) -> Result<(), String> {
         if let Some(error) = ended.local {
             return Err(error);
         }
@@ -220,7 +220,7 @@ impl Client {
         match ended.token {
             Some(token) if self.options.workload.settles(&mut self.rng) && !op.call.is_read() => {
                 let due = Instant::now() + SETTLE_AFTER_MAX.mul_f64(self.rng.f64());
-                self.unsettled.push(Unsettled { op, ask, token, due, tries: 0 });
+                self.unsettled.push(Unsettled { op, request, token, due, tries: 0 });
                 Ok(())
             }
             _ => self.send(op),
@@ -245,8 +245,8 @@ impl Client {
 
     /// Another clerk, at another node, settles a write of unknown outcome. `tries`: the attempts so far. Returns whether there was an answer.
     fn settle(&mut self, unsettled: Unsettled, tries: usize) -> Result<bool, String> {
-        let Unsettled { mut op, ask, token, .. } = unsettled;
-        let ended = settle(&self.clerk()?, token, ask.clone(), self.options.timeout);
+        let Unsettled { mut op, request, token, .. } = unsettled;
+        let ended = settle(&self.clerk()?, token, request.clone(), self.options.timeout);
         if let Some(error) = ended.local {
             return Err(error);
         }
@@ -254,7 +254,7 @@ impl Client {
         match (&ended.outcome, ended.token) {
             (Outcome::Unknown, Some(token)) if tries < SETTLE_TRIES_MAX => {
                 let due = Instant::now() + SETTLE_AFTER_MAX.mul_f64(self.rng.f64());
-                self.unsettled.push(Unsettled { op, ask, token, due, tries });
+                self.unsettled.push(Unsettled { op, request, token, due, tries });
             }
             // This attempt had no effect, but an earlier one may still arrive.
             (Outcome::Fail | Outcome::Unknown, _) => self.send(op)?,

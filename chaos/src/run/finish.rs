@@ -10,7 +10,7 @@ use clerk::{Clerk, ClerkError, Options, Range};
 use super::findings::Findings;
 use super::perform::{now_ns, perform, scan};
 use crate::cluster::Cluster;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 
 /// The timeout of a call when all faults are healed.
@@ -19,13 +19,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Waits until every lease has ended, so that no key expires while the final states are compared.
 pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(), Failure> {
     let began = Instant::now();
-    let clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
+    let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
     loop {
-        let leases =
-            clerk.leases().map_err(|error| Ending::Late.says(format!("all faults are healed, but leases cannot be listed: {error}")))?;
+        let leases = clerk
+            .leases()
+            .map_err(|error| Exit::Late.with_message(format!("all faults are healed, but leases cannot be listed: {error}")))?;
         let Some(last) = leases.iter().max_by_key(|status| status.remaining_ms) else { return Ok(()) };
         if began.elapsed() > limit {
-            return Err(Ending::Late.says(format!("lease {} has not ended within {limit:?}, although it is not renewed", last.lease)));
+            return Err(Exit::Late.with_message(format!("lease {} has not ended within {limit:?}, although it is not renewed", last.lease)));
         }
         // sleeps because a lease ends at its time and not before; it is deleted shortly after
         std::thread::sleep(Duration::from_millis(last.remaining_ms.clamp(10, 1_000)));
@@ -36,7 +37,7 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
 /// that.
 pub(crate) fn kill_behind_a_write(cluster: &mut Cluster, endpoints: &[String], start: Instant) -> Result<Op, Failure> {
     let call = Call::Put { key: b"last".into(), value: b"acknowledged".into() };
-    let clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
+    let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
     let mut op = Op::new("last", call.clone(), now_ns(start));
     let ended = perform(&clerk, &call, TIMEOUT);
     let returned = now_ns(start);
@@ -77,21 +78,21 @@ pub(crate) fn finish(
 
 /// Reads every key of the history. An error: a key cannot be read.
 fn read_all(ops: &[Op], endpoints: &[String], timeout: Duration, start: Instant, reads: &mut Vec<Op>) -> Result<(), Failure> {
-    let clerk = clerk(endpoints).map_err(|error| Ending::Io.says(error))?;
+    let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
     let keys: BTreeSet<&[u8]> = ops.iter().flat_map(|op| op.call.keys()).collect();
     for key in keys {
         let call = Call::Get { key: key.to_vec() };
         let mut op = Op::new("final", call.clone(), now_ns(start));
         let ended = perform(&clerk, &call, timeout);
         if let Some(error) = ended.local {
-            return Err(Ending::Io.says(error));
+            return Err(Exit::Io.with_message(error));
         }
         ended.close(&mut op, now_ns(start));
         let is_ok = matches!(op.outcome, Outcome::Ok(_));
         reads.push(op);
         if !is_ok {
             let key = String::from_utf8_lossy(key);
-            return Err(Ending::Late.says(format!("all faults are healed, but key {key} cannot be read at {}", endpoints.join(", "))));
+            return Err(Exit::Late.with_message(format!("all faults are healed, but key {key} cannot be read at {}", endpoints.join(", "))));
         }
     }
     Ok(())
@@ -102,7 +103,8 @@ type Items = Vec<(Vec<u8>, Vec<u8>)>;
 /// All keys and values of `source`: the cluster, or one node.
 fn state(source: &str, endpoints: &[String], stale: bool) -> Result<Items, Failure> {
     let read = || scan(&clerk(endpoints)?, Range { stale, ..Range::default() });
-    let (_, state) = read().map_err(|error| Ending::Late.says(format!("all faults are healed, but a scan of {source} fails: {error}")))?;
+    let (_, state) =
+        read().map_err(|error| Exit::Late.with_message(format!("all faults are healed, but a scan of {source} fails: {error}")))?;
     Ok(state)
 }
 
@@ -121,7 +123,7 @@ mod tests {
         // No process listens on this port.
         let (endpoints, timeout) = (["127.0.0.1:1".to_owned()], Duration::from_millis(50));
         let failure = read_all(&ops, &endpoints, timeout, Instant::now(), &mut reads).expect_err("nobody answers");
-        assert_eq!((failure.ending, reads.len()), (Ending::Late, 1));
+        assert_eq!((failure.exit, reads.len()), (Exit::Late, 1));
         assert!(failure.to_string().contains("key city cannot be read"), "{failure}");
     }
 }

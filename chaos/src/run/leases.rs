@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::events::{Event, EventKind, KeyState, Known, WRONG_MAX, against_the_clock};
 use super::findings::Findings;
-use crate::ending::Ending;
+use crate::exit::Exit;
 
 /// How much a run has tested.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -36,7 +36,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     wrong.truncate(WRONG_MAX);
     found.wrong(wrong);
     if tested.expired == 0 || tested.renewals == 0 {
-        found.0.push((Ending::Inconclusive, "no lease was renewed, or no key has expired".into()));
+        found.0.push((Exit::Inconclusive, "no lease was renewed, or no key has expired".into()));
     }
     tested
 }
@@ -55,7 +55,7 @@ struct Judge<'e> {
 }
 
 /// By key and position of its write: a position, and the event that shows it.
-type Sightings<'e> = BTreeMap<(&'e str, u64), (u64, &'e Event)>;
+type Observations<'e> = BTreeMap<(&'e str, u64), (u64, &'e Event)>;
 
 /// A write of a key, as clients saw it.
 struct Write<'e> {
@@ -147,7 +147,7 @@ impl<'e> Judge<'e> {
     fn states(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         // For each write the last position at which the key was found with it, and the first one at which it was gone.
-        let (mut there, mut gone) = (Sightings::new(), Sightings::new());
+        let (mut there, mut gone) = (Observations::new(), Observations::new());
         let mut is_there = |key: &'e str, write: u64, position: u64, event: &'e Event| {
             let last = there.entry((key, write)).or_insert((position, event));
             *last = if last.0 < position { (position, event) } else { *last };
@@ -317,11 +317,11 @@ mod tests {
             (|events| events[7].what = EventKind::Read { key: None, found: vec![state(6, Some("down"))] }, "but the last write was"),
             (|events| events[7].what = EventKind::Read { key: None, found: vec![] }, "is there at 8 (watch of client 3"),
         ];
-        for (number, (change, says)) in cases.into_iter().enumerate() {
+        for (number, (change, with_message)) in cases.into_iter().enumerate() {
             let mut events = good();
             change(&mut events);
             let wrong = wrong(&events);
-            assert!(wrong.contains(says), "{number}: {says}: {wrong:?}");
+            assert!(wrong.contains(with_message), "{number}: {with_message}: {wrong:?}");
         }
     }
 

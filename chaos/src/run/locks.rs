@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::events::{Event, EventKind, Known, LockStep, WRONG_MAX, against_the_clock};
 use super::findings::Findings;
-use crate::ending::Ending;
+use crate::exit::Exit;
 
 /// How much a run has tested.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     wrong.extend(judge.early_ends());
     wrong.truncate(WRONG_MAX);
     found.wrong(wrong);
-    found.0.extend(judge.vain_waits().map(|why| (Ending::Late, why)));
+    found.0.extend(judge.vain_waits().map(|why| (Exit::Late, why)));
     let count = |is: fn(&LockStep) -> bool| steps(events).filter(|(_, step, _)| is(step)).count();
     let tested = Tested {
         held: judge.claims.values().filter(|claim| claim.held.is_some()).count(),
@@ -43,7 +43,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
         refused: count(|step| matches!(step, LockStep::Write { is_refused: true })),
     };
     if tested.held == 0 || tested.renewals == 0 || tested.refused == 0 {
-        found.0.push((Ending::Inconclusive, "no lock was held, or none was renewed, or no write was refused".into()));
+        found.0.push((Exit::Inconclusive, "no lock was held, or none was renewed, or no write was refused".into()));
     }
     tested
 }

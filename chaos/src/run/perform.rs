@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, Op, Outcome};
-use clerk::{Ask, Clerk, ClerkError, Expect, Range, Token, WriteOutcome, Written};
+use clerk::{Clerk, ClerkError, Expect, Range, Request, ResumeToken, WriteOutcome, Written};
 use sim::{STROKE, as_read, lengthen, shorten};
 use wire::{Condition, KeyWrite, Op as Write, OwnedTransaction};
 
@@ -18,7 +18,7 @@ pub(crate) struct Ended {
     /// The versions of the keys that a read of several has found.
     pub(crate) versions: Vec<u64>,
     /// The token that settles an unknown write.
-    pub(crate) token: Option<Token>,
+    pub(crate) token: Option<ResumeToken>,
     /// The nodes belong to a different cluster than the clerk: the old one was recovered under a new id.
     pub(crate) is_refused: bool,
     /// A local error, which says nothing about the cluster.
@@ -101,24 +101,24 @@ pub(crate) fn now_ns(start: Instant) -> u64 {
 
 /// Makes a call and waits for its end.
 pub(crate) fn perform(clerk: &Clerk, call: &Call, timeout: Duration) -> Ended {
-    perform_ask(clerk, ask(call), timeout)
+    perform_ask(clerk, request_for(call), timeout)
 }
 
 /// The same for a request of the Clerk, which can also expect a version.
-pub(crate) fn perform_ask(clerk: &Clerk, ask: Ask, timeout: Duration) -> Ended {
-    if let Ask::Scan(range) = ask {
+pub(crate) fn perform_ask(clerk: &Clerk, request: Request, timeout: Duration) -> Ended {
+    if let Request::Scan(range) = request {
         return match scan(clerk, range) {
             Ok((position, items)) => Ended { position: Some(position), ..Ended::of(Outcome::Ok(Answer::List(items))) },
             Err(error) => Ended::failed(&error),
         };
     }
-    let read = if let Ask::Get { key } | Ask::GetStale { key } = &ask { key.clone() } else { Vec::new() };
-    Ended::answered(clerk.submit(ask, timeout).wait(), &read)
+    let read = if let Request::Get { key } | Request::GetStale { key } = &request { key.clone() } else { Vec::new() };
+    Ended::answered(clerk.submit(request, timeout).wait(), &read)
 }
 
 /// Settles an earlier clerk's write of unknown outcome.
-pub(crate) fn settle(clerk: &Clerk, token: Token, ask: Ask, timeout: Duration) -> Ended {
-    Ended::answered(clerk.submit_resumed(token, ask, timeout).wait(), b"")
+pub(crate) fn settle(clerk: &Clerk, token: ResumeToken, request: Request, timeout: Duration) -> Ended {
+    Ended::answered(clerk.submit_resumed(token, request, timeout).wait(), b"")
 }
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
@@ -132,10 +132,10 @@ pub(crate) fn scan(clerk: &Clerk, range: Range) -> Result<(u64, Items), ClerkErr
 }
 
 /// Converts a call of a history into a request.
-pub(crate) fn ask(call: &Call) -> Ask {
+pub(crate) fn request_for(call: &Call) -> Request {
     let long = |bytes: &Vec<u8>| lengthen(bytes);
     match call {
-        Call::Get { key } => Ask::Get { key: long(key) },
+        Call::Get { key } => Request::Get { key: long(key) },
         Call::Put { key, value } => Write::Put { key: &long(key), value: &long(value) }.into(),
         Call::Append { key, value } if value == STROKE => Write::Incr { key, amount: 1 }.into(),
         Call::Append { key, value } => Write::Append { key: &long(key), value: &long(value) }.into(),
@@ -144,11 +144,11 @@ pub(crate) fn ask(call: &Call) -> Ask {
             let expect = expect.as_ref().map(long);
             Write::Cas { key: &long(key), expect: expect.as_deref().map_or(Expect::Absent, Expect::Value), value: &long(value) }.into()
         }
-        Call::GetMany { keys } => Ask::GetMany { keys: keys.iter().map(long).collect(), stale: false },
+        Call::GetMany { keys } => Request::GetMany { keys: keys.iter().map(long).collect(), stale: false },
         Call::Transaction { checks, writes } => Write::Transaction(transaction(checks, writes).borrow()).into(),
         Call::Scan { from, to, limit } => {
             let from = from.as_ref().map(long).unwrap_or_default();
-            Ask::Scan(Range { from, to: to.as_ref().map(long), limit: *limit, ..Range::default() })
+            Request::Scan(Range { from, to: to.as_ref().map(long), limit: *limit, ..Range::default() })
         }
     }
 }
@@ -160,7 +160,7 @@ fn transaction(checks: &[(Vec<u8>, Option<Vec<u8>>)], writes: &[Call]) -> OwnedT
         transaction.check(&lengthen(key), value.as_deref().map_or(Condition::Absent, Condition::Value));
     }
     for write in writes {
-        match ask(write).op() {
+        match request_for(write).op() {
             Some(Write::Put { key, value }) => transaction.write(KeyWrite::Put { key, value }),
             Some(Write::Append { key, value }) => transaction.write(KeyWrite::Append { key, value }),
             Some(Write::Delete { key }) => transaction.write(KeyWrite::Delete { key }),

@@ -11,7 +11,7 @@ use super::plan::{
 };
 use super::workload::Workload;
 use crate::cluster::best_backend;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 
 /// All settings, complete before anything is started. Written to `run.json`.
@@ -91,7 +91,7 @@ impl Scenario {
             if named.iter().any(|name| name == "recover") || steps.iter().any(Step::recovers) {
                 let why = "it ends locks and caches, and renumbers keys";
                 return Err(
-                    Ending::Usage.says(format!("recover: {why}, which the workload {} forbids. Use mixed or bank", workload.name()))
+                    Exit::Usage.with_message(format!("recover: {why}, which the workload {} forbids. Use mixed or bank", workload.name()))
                 );
             }
             faults.retain(|name| name != "recover");
@@ -113,7 +113,7 @@ impl Scenario {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        let wrong = |what: String| Err(Ending::Usage.says(what));
+        let wrong = |what: String| Err(Exit::Usage.with_message(what));
         if !(1..=NODES_MAX).contains(&self.nodes) {
             return wrong(format!("{} nodes: there may be 1 to {NODES_MAX}", self.nodes));
         }
@@ -148,7 +148,7 @@ impl Scenario {
         }
         let clients = self.clients.min(CLIENT_HOSTS_MAX);
         for Step { fault, .. } in &self.fault {
-            fault.check(self.nodes, clients).map_err(|why| Ending::Usage.says(format!("`{fault}`: {why}")))?;
+            fault.check(self.nodes, clients).map_err(|why| Exit::Usage.with_message(format!("`{fault}`: {why}")))?;
         }
         if let Some(late) = self.fault.iter().find(|step| step.at >= self.time) {
             return wrong(format!("`{}` would begin {:?} into a run of {:?}", late.fault, late.at, self.time));
@@ -159,18 +159,19 @@ impl Scenario {
 
 fn read(path: &Path) -> Result<File, Failure> {
     let name = path.display();
-    let text = std::fs::read_to_string(path).map_err(|error| Ending::Usage.says(format!("cannot read {name}: {error}")))?;
-    toml::from_str(&text).map_err(|error| Ending::Usage.says(format!("{name}: {error}")))
+    let text = std::fs::read_to_string(path).map_err(|error| Exit::Usage.with_message(format!("cannot read {name}: {error}")))?;
+    toml::from_str(&text).map_err(|error| Exit::Usage.with_message(format!("{name}: {error}")))
 }
 
 fn step(step: &FileStep) -> Result<Step, Failure> {
     let words: Vec<&str> = step.inject.split_whitespace().collect();
-    let fault = Fault::parse(&words).map_err(|error| Ending::Usage.says(error))?;
+    let fault = Fault::parse(&words).map_err(|error| Exit::Usage.with_message(error))?;
     Ok(Step { at: time(&step.at)?, hold: time(&step.hold)?, fault })
 }
 
 fn time(words: &str) -> Result<Duration, Failure> {
-    humantime::parse_duration(words).map_err(|error| Ending::Usage.says(format!("{words}: not a duration such as 300ms or 5s: {error}")))
+    humantime::parse_duration(words)
+        .map_err(|error| Exit::Usage.with_message(format!("{words}: not a duration such as 300ms or 5s: {error}")))
 }
 
 fn as_words<S: serde::Serializer>(time: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
@@ -212,26 +213,26 @@ mod tests {
 
     #[test]
     fn an_invalid_scenario_is_refused_with_a_reason() {
-        let says = |text: &str, flags: &[&str], word: &str| {
+        let with_message = |text: &str, flags: &[&str], word: &str| {
             let error = scenario(text, flags).expect_err(word);
             assert!(error.contains(word), "{error}");
         };
-        says("node = 3", &[], "unknown field `node`");
-        says("time = \"soon\"", &[], "soon: not a duration such as");
-        says("time = \"1s\"", &[], "too short");
-        says("", &["--time", "10000000000000000000s"], "is too long");
-        says("timeout = \"10000000000000000000s\"", &[], "is too long");
-        says("[[fault]]\nat = \"9s\"\nfor = \"10000000000000000000s\"\ninject = \"kill n1\"\n", &[], "is too long");
-        says("nodes = 1", &["--faults", "pause,one-way"], "one-way: it has no target in a cluster of 1 nodes");
-        says("[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n6\"\n", &[], "`kill n6`: no host n6");
+        with_message("node = 3", &[], "unknown field `node`");
+        with_message("time = \"soon\"", &[], "soon: not a duration such as");
+        with_message("time = \"1s\"", &[], "too short");
+        with_message("", &["--time", "10000000000000000000s"], "is too long");
+        with_message("timeout = \"10000000000000000000s\"", &[], "is too long");
+        with_message("[[fault]]\nat = \"9s\"\nfor = \"10000000000000000000s\"\ninject = \"kill n1\"\n", &[], "is too long");
+        with_message("nodes = 1", &["--faults", "pause,one-way"], "one-way: it has no target in a cluster of 1 nodes");
+        with_message("[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n6\"\n", &[], "`kill n6`: no host n6");
         let all = plan::KINDS.map(|kind| kind.name).join(",");
-        says("time = \"9s\"", &["--faults", &all], "too short for 22 kinds of faults: use at least 12.9s");
-        says("nodes = 0", &[], "0 nodes");
-        says("", &["--clients", "0"], "0 clients");
-        says("faults = [\"meteor\"]", &[], "no fault meteor: there are kill, ");
-        says("workload = \"dance\"", &[], "dance");
-        says("[[fault]]\nat = \"99s\"\nfor = \"2s\"\ninject = \"kill n1\"\n", &[], "`kill n1` would begin 99s into a run of 60s");
-        says("[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kil n1\"\n", &[], "no fault kil");
-        says("faults = [\"kill\"]\n[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n1\"\n", &[], "cannot be used together");
+        with_message("time = \"9s\"", &["--faults", &all], "too short for 22 kinds of faults: use at least 12.9s");
+        with_message("nodes = 0", &[], "0 nodes");
+        with_message("", &["--clients", "0"], "0 clients");
+        with_message("faults = [\"meteor\"]", &[], "no fault meteor: there are kill, ");
+        with_message("workload = \"dance\"", &[], "dance");
+        with_message("[[fault]]\nat = \"99s\"\nfor = \"2s\"\ninject = \"kill n1\"\n", &[], "`kill n1` would begin 99s into a run of 60s");
+        with_message("[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kil n1\"\n", &[], "no fault kil");
+        with_message("faults = [\"kill\"]\n[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n1\"\n", &[], "cannot be used together");
     }
 }

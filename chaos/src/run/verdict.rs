@@ -14,7 +14,7 @@ use super::plan::{
 };
 use super::scenario::Scenario;
 use super::workload::Workload;
-use crate::ending::Ending;
+use crate::exit::Exit;
 use crate::fault::effect::Effect;
 
 /// The outcome of a step of the plan.
@@ -91,7 +91,7 @@ pub(crate) struct Result {
     /// Why the run has not passed.
     reasons: Vec<String>,
     #[serde(skip)]
-    ending: Ending,
+    exit: Exit,
 }
 
 impl Result {
@@ -112,25 +112,25 @@ impl Result {
         let Findings(mut reasons) = found;
         match judged {
             Verdict::Linearizable => {}
-            Verdict::Violation(violation) => reasons.insert(0, (Ending::Violation, violation.to_string())),
-            Verdict::Unknown(why) => reasons.push((Ending::Unknown, why.to_string())),
+            Verdict::Violation(violation) => reasons.insert(0, (Exit::Violation, violation.to_string())),
+            Verdict::Unknown(why) => reasons.push((Exit::Unknown, why.to_string())),
         }
         if scenario.workload == Workload::Bank {
-            reasons.extend(wrong_total(history).map(|why| (Ending::Violation, why)));
+            reasons.extend(wrong_total(history).map(|why| (Exit::Violation, why)));
         }
-        reasons.extend(vacuous(scenario, broken, leaders, settled, &stats).into_iter().map(|why| (Ending::Inconclusive, why)));
+        reasons.extend(vacuous(scenario, broken, leaders, settled, &stats).into_iter().map(|why| (Exit::Inconclusive, why)));
         // The exit codes are ordered by severity: violation, unknown, late, inconclusive.
-        reasons.sort_by_key(|(ending, _)| *ending as u8);
-        let ending = reasons.first().map_or(Ending::Passed, |(ending, _)| *ending);
+        reasons.sort_by_key(|(exit, _)| *exit as u8);
+        let exit = reasons.first().map_or(Exit::Passed, |(exit, _)| *exit);
         Result {
-            verdict: match ending {
-                Ending::Passed => "passed",
-                Ending::Violation => "violation",
-                Ending::Unknown => "unknown",
-                Ending::Late => "late",
+            verdict: match exit {
+                Exit::Passed => "passed",
+                Exit::Violation => "violation",
+                Exit::Unknown => "unknown",
+                Exit::Late => "late",
                 _ => "inconclusive",
             },
-            exit_code: ending as u8,
+            exit_code: exit as u8,
             seed,
             operations: history.ops().len(),
             stats,
@@ -139,12 +139,12 @@ impl Result {
             faults: broken.lines(),
             checked_ms,
             reasons: reasons.into_iter().map(|(_, why)| why).collect(),
-            ending,
+            exit,
         }
     }
 
-    pub(crate) fn ending(&self) -> Ending {
-        self.ending
+    pub(crate) fn exit(&self) -> Exit {
+        self.exit
     }
 }
 
@@ -269,9 +269,9 @@ mod tests {
         Step { at: Duration::from_secs(2), hold: Duration::from_millis(500), fault }
     }
 
-    fn judged(scenario: &Scenario, value: &[u8], broken: &Broken<'_>, settled: u64, found: Findings) -> (Ending, String) {
+    fn judged(scenario: &Scenario, value: &[u8], broken: &Broken<'_>, settled: u64, found: Findings) -> (Exit, String) {
         let result = Result::of(scenario, 7, &history(value), broken, 1, settled, found);
-        (result.ending(), result.reasons.join("; "))
+        (result.exit(), result.reasons.join("; "))
     }
 
     const NOTHING: Broken<'_> = Broken { steps: &[], outcomes: &[] };
@@ -279,14 +279,14 @@ mod tests {
     #[test]
     fn the_worst_finding_decides_and_a_timeout_hides_no_violation() {
         let scenario = scenario(&[], &[], Workload::Register);
-        let late = || Findings(vec![(Ending::Late, "not healthy after 30s".into())]);
-        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, Findings::default()), (Ending::Passed, String::new()));
-        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, late()), (Ending::Late, "not healthy after 30s".into()));
-        let (ending, reasons) = judged(&scenario, b"phantom", &NOTHING, 0, late());
-        assert!(ending == Ending::Violation && reasons.ends_with("; not healthy after 30s"), "{ending:?}: {reasons}");
+        let late = || Findings(vec![(Exit::Late, "not healthy after 30s".into())]);
+        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, Findings::default()), (Exit::Passed, String::new()));
+        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, late()), (Exit::Late, "not healthy after 30s".into()));
+        let (exit, reasons) = judged(&scenario, b"phantom", &NOTHING, 0, late());
+        assert!(exit == Exit::Violation && reasons.ends_with("; not healthy after 30s"), "{exit:?}: {reasons}");
         let mut bug = late();
         bug.wrong(["n1: panicked: this is a bug".to_owned()]);
-        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, bug).0, Ending::Violation);
+        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, bug).0, Exit::Violation);
     }
 
     #[test]
@@ -295,7 +295,7 @@ mod tests {
         let steps = [step("kill leader"), step("kill follower")];
         let did = Outcome::Did(Effect { killed: 1, ..Effect::default() });
         let broken = Broken { steps: &steps, outcomes: &[did, Outcome::NotPossible("no leader to aim at".into())] };
-        assert_eq!(judged(&scenario, b"v", &broken, 0, Findings::default()), (Ending::Inconclusive, "no loss had any effect".into()));
+        assert_eq!(judged(&scenario, b"v", &broken, 0, Findings::default()), (Exit::Inconclusive, "no loss had any effect".into()));
         let table: Vec<(usize, usize)> = broken.lines().iter().map(|line| (line.had_effect, line.not_possible)).collect();
         assert_eq!(table, [(0, 1), (1, 0)]);
     }
@@ -306,16 +306,16 @@ mod tests {
         let did = |killed: u64| Outcome::Did(Effect { killed, ..Effect::default() });
         let outcomes = [did(1), did(0), Outcome::NotPossible("it is down".into()), Outcome::NotBegun];
         let scenario = scenario(&[], &steps, Workload::Register);
-        let (ending, reasons) = judged(&scenario, b"v", &Broken { steps: &steps, outcomes: &outcomes }, 0, Findings::default());
+        let (exit, reasons) = judged(&scenario, b"v", &Broken { steps: &steps, outcomes: &outcomes }, 0, Findings::default());
         let expected = "`kill n2` at 2s had no effect; `kill n3` at 2s was not possible: it is down; `kill n1` at 2s was never injected";
-        assert_eq!((ending, reasons.as_str()), (Ending::Inconclusive, expected));
+        assert_eq!((exit, reasons.as_str()), (Exit::Inconclusive, expected));
     }
 
     #[test]
     fn a_run_of_the_sessions_workload_that_settles_nothing_is_inconclusive() {
         let scenario = scenario(&[], &[], Workload::Session);
-        let (ending, reasons) = judged(&scenario, b"v", &NOTHING, 0, Findings::default());
-        assert_eq!((ending, reasons.as_str()), (Ending::Inconclusive, "no write of unknown outcome was settled later"));
-        assert_eq!(judged(&scenario, b"v", &NOTHING, 1, Findings::default()).0, Ending::Passed);
+        let (exit, reasons) = judged(&scenario, b"v", &NOTHING, 0, Findings::default());
+        assert_eq!((exit, reasons.as_str()), (Exit::Inconclusive, "no write of unknown outcome was settled later"));
+        assert_eq!(judged(&scenario, b"v", &NOTHING, 1, Findings::default()).0, Exit::Passed);
     }
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use checker::{Answer, Call};
 use clap::ValueEnum;
-use clerk::{Ask, Expect, Op, Range};
+use clerk::{Expect, Op, Range, Request};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use sim::{Account, COUNTER, Change, KEY_LEN_MAX, STROKE, VALUE_LEN_MAX, accounts, long_len, shorten, word};
 
-use super::perform::ask;
+use super::perform::request_for;
 
 /// What clients do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
@@ -96,16 +96,16 @@ impl Rotation {
     }
 }
 
-/// The next call, in the form of the history and as an `Ask`.
+/// The next call, in the form of the history and as an `Request`.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct NextCall {
     pub(crate) call: Call,
-    pub(crate) ask: Ask,
+    pub(crate) request: Request,
 }
 
 /// Whether the answer may show an older state.
-pub(crate) fn is_stale(ask: &Ask) -> bool {
-    matches!(ask, Ask::GetStale { .. } | Ask::Scan(Range { stale: true, .. }))
+pub(crate) fn is_stale(request: &Request) -> bool {
+    matches!(request, Request::GetStale { .. } | Request::Scan(Range { stale: true, .. }))
 }
 
 /// Generates the calls of one client.
@@ -130,23 +130,23 @@ impl Script {
         Script { workload, client, rng, rotation, writes: 0, seen: BTreeMap::new() }
     }
 
-    pub(crate) fn next(&mut self) -> Asked {
+    pub(crate) fn next(&mut self) -> NextCall {
         if self.workload == Workload::Bank && self.rng.bool() {
             return self.transfer();
         }
         let call = self.call();
-        let ask = match (ask(&call), &call) {
-            (Ask::Get { key }, _) if self.is_mixed() && self.rng.u32(..8) == 0 => Ask::GetStale { key },
-            (Ask::Scan(range), _) if self.rng.u32(..4) == 0 => Ask::Scan(Range { stale: true, ..range }),
+        let request = match (request_for(&call), &call) {
+            (Request::Get { key }, _) if self.is_mixed() && self.rng.u32(..8) == 0 => Request::GetStale { key },
+            (Request::Scan(range), _) if self.rng.u32(..4) == 0 => Request::Scan(Range { stale: true, ..range }),
             // No value and no version occurs twice, so expecting a value is equivalent to expecting its version.
-            (ask, Call::Cas { key: short, expect: Some(_), .. }) if self.is_mixed() && self.rng.bool() => {
+            (request, Call::Cas { key: short, expect: Some(_), .. }) if self.is_mixed() && self.rng.bool() => {
                 let version = self.seen.get(short).and_then(|seen| seen.version).expect("it comes with the value");
-                let Some(Op::Cas { key, value, .. }) = ask.op() else { unreachable!("no compare-and-swap: {ask:?}") };
+                let Some(Op::Cas { key, value, .. }) = request.op() else { unreachable!("no compare-and-swap: {request:?}") };
                 Op::Cas { key, expect: Expect::Version(version), value }.into()
             }
-            (ask, _) => ask,
+            (request, _) => request,
         };
-        Asked { call, ask }
+        NextCall { call, request }
     }
 
     /// Forgets the values and versions that it has seen.
@@ -154,17 +154,17 @@ impl Script {
         self.seen.clear();
     }
 
-    fn transfer(&mut self) -> Asked {
+    fn transfer(&mut self) -> NextCall {
         self.writes += 1;
         let seen = |key: &[u8]| {
             let Seen { value, version } = self.seen.get(key)?;
             Some(Account { value: value.clone()?, version: *version })
         };
         let changes = sim::transfer(seen, &format!("c{}w{}", self.client, self.writes), &mut self.rng);
-        let ask = Op::Transaction(sim::transaction(&changes, &mut self.rng).borrow()).into();
+        let request = Op::Transaction(sim::transaction(&changes, &mut self.rng).borrow()).into();
         let checks = changes.iter().map(|change| (change.key.clone(), change.found.as_ref().map(|found| found.value.clone()))).collect();
         let writes = changes.into_iter().map(|Change { key, value, .. }| Call::Put { key, value }).collect();
-        Asked { call: Call::Transaction { checks, writes }, ask }
+        NextCall { call: Call::Transaction { checks, writes }, request }
     }
 
     /// Writes two keys and a counter. Some check one of the keys: with many clients most of these checks fail.
@@ -377,7 +377,7 @@ mod tests {
         let (mut longest_key, mut longest_value, mut stale, mut by_version, mut transactions) = (0, 0, 0, 0, 0);
         let mut counters: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
         for _ in 0..120_000 {
-            let Asked { call, ask } = script.next();
+            let NextCall { call, request } = script.next();
             for write in if let Call::Transaction { writes, .. } = &call { writes } else { std::slice::from_ref(&call) } {
                 if matches!(write, Call::Append { value, .. } if value == STROKE) {
                     *counters.entry(write.key().expect("an append has one").to_vec()).or_default() += 1;
@@ -386,9 +386,9 @@ mod tests {
             let call = &call;
             transactions += usize::from(matches!(call, Call::Transaction { .. }));
             kinds.insert(std::mem::discriminant(call));
-            stale += usize::from(is_stale(&ask));
-            by_version += usize::from(matches!(ask.op(), Some(Op::Cas { expect: Expect::Version(_), .. })));
-            if let Some(Op::Put { key, value }) = ask.op() {
+            stale += usize::from(is_stale(&request));
+            by_version += usize::from(matches!(request.op(), Some(Op::Cas { expect: Expect::Version(_), .. })));
+            if let Some(Op::Put { key, value }) = request.op() {
                 (longest_key, longest_value) = (longest_key.max(key.len()), longest_value.max(value.len()));
                 script.learn(call, &Answer::Done, &[1]);
             }

@@ -6,7 +6,7 @@ use sim::FailureKind;
 
 use super::recipe::Recipe;
 use super::smaller;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
 
 /// The number of events that are printed for a failed run; `--trace` prints all.
@@ -19,17 +19,17 @@ pub(super) fn tell(
     shrink: bool,
     interrupt: &Interrupt,
     out: &mut impl Write,
-) -> Result<Ending, Failure> {
+) -> Result<Exit, Failure> {
     let events = &failure.last_events;
     if !events.is_empty() {
         let shown = &events[events.len().saturating_sub(EVENTS_SHOWN)..];
         writeln!(out, "the last {} events of seed {}:", shown.len(), failure.seed)?;
         shown.iter().try_for_each(|event| writeln!(out, "{event}"))?;
     }
-    let (what, ending) = match failure.kind {
-        FailureKind::Safety => ("VIOLATION", Ending::Violation),
-        FailureKind::Liveness => ("TIMEOUT", Ending::Late),
-        FailureKind::Undecided => ("UNDECIDED", Ending::Unknown),
+    let (what, exit) = match failure.kind {
+        FailureKind::Safety => ("VIOLATION", Exit::Violation),
+        FailureKind::Liveness => ("TIMEOUT", Exit::Late),
+        FailureKind::Undecided => ("UNDECIDED", Exit::Unknown),
     };
     let seconds = failure.at_us as f64 / 1e6;
     writeln!(out, "{what} in seed {} after {seconds:.6} s: {}", failure.seed, failure.rule)?;
@@ -38,5 +38,5 @@ pub(super) fn tell(
     if shrink {
         smaller::find(failure, recipe, interrupt, out)?;
     }
-    Ok(ending)
+    Ok(exit)
 }

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use sim::{FailureKind, Report};
 
 use crate::cli::SimArgs;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
 use crate::sim::failure::tell;
 use crate::sim::pool;
 use crate::sim::recipe::Recipe;
 use crate::sim::seeds::Seeds;
-use crate::sim::totals::{Began, Totals};
+use crate::sim::totals::{Stopwatch, Totals};
 
 /// The default duration of a range without a last seed.
 const TIME: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ const TWICE_EVERY: u64 = 20;
 const STATUS_EVERY: u64 = 100;
 const STATUS_AFTER: Duration = Duration::from_secs(1);
 
-pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &mut impl Write) -> Result<Ending, Failure> {
+pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &mut impl Write) -> Result<Exit, Failure> {
     let seeds = args.seeds.unwrap_or_else(|| Seeds { first: fastrand::u64(1..1_000_000_000), last: None });
     let time = args.time.or_else(|| seeds.last.is_none().then_some(TIME));
     let jobs = args.jobs.map_or_else(|| std::thread::available_parallelism().map_or(1, usize::from), usize::from);
@@ -31,7 +31,7 @@ pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &
     writeln!(out, "seeds={seeds}{for_time} nodes={} profile={} jobs={jobs}", recipe.node_count, recipe.profile)?;
     out.flush()?;
 
-    let began = Began::now();
+    let began = Stopwatch::now();
     let deadline = time.map(|time| Instant::now() + time);
     let in_time = move |_: &u64| deadline.is_none_or(|deadline| Instant::now() < deadline);
     let work = |seed: u64| {
@@ -69,19 +69,19 @@ pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &
             Some(_) => writeln!(out, "interrupted: {done} had passed")?,
             None => writeln!(out, "interrupted before the first seed had finished")?,
         }
-        return Ok(Ending::Interrupted);
+        return Ok(Exit::Interrupted);
     }
     let missing = range.totals.missing(recipe.profile);
     if !missing.is_empty() {
         writeln!(out, "inconclusive: {done} never had {}", missing.join(", "))?;
-        return Ok(Ending::Inconclusive);
+        return Ok(Exit::Inconclusive);
     }
     if range.undecided > 0 {
         writeln!(out, "undecided: {} of {} histories; no other failure in {done}", range.undecided, range.totals.seeds)?;
-        return Ok(Ending::Unknown);
+        return Ok(Exit::Unknown);
     }
     writeln!(out, "{done} passed")?;
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
 /// The results so far.

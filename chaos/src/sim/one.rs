@@ -6,16 +6,16 @@ use std::io::Write;
 use sim::{Keep, NodeView, Report, Run};
 
 use crate::cli::SimArgs;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
 use crate::sim::failure::tell;
 use crate::sim::recipe::Recipe;
-use crate::sim::totals::{Began, Totals};
+use crate::sim::totals::{Stopwatch, Totals};
 
 const SECOND_US: u64 = 1_000_000;
 
-pub(crate) fn run(recipe: &Recipe, seed: u64, args: &SimArgs, interrupt: &Interrupt, out: &mut impl Write) -> Result<Ending, Failure> {
-    let (plan, began, trace) = (recipe.plan(seed), Began::now(), args.trace);
+pub(crate) fn run(recipe: &Recipe, seed: u64, args: &SimArgs, interrupt: &Interrupt, out: &mut impl Write) -> Result<Exit, Failure> {
+    let (plan, began, trace) = (recipe.plan(seed), Stopwatch::now(), args.trace);
     writeln!(out, "seed={seed} nodes={} profile={}", recipe.node_count, recipe.profile)?;
     let mut run = Run::new(&plan);
     if trace {
@@ -36,10 +36,10 @@ pub(crate) fn run(recipe: &Recipe, seed: u64, args: &SimArgs, interrupt: &Interr
         match advanced {
             Ok(None) if interrupt.came() => {
                 writeln!(out, "interrupted")?;
-                break Ok((run.report(), Ending::Interrupted));
+                break Ok((run.report(), Exit::Interrupted));
             }
             Ok(None) => (),
-            Ok(Some(report)) => break Ok((report, Ending::Passed)),
+            Ok(Some(report)) => break Ok((report, Exit::Passed)),
             Err(failure) if trace => {
                 failure.last_events.iter().try_for_each(|event| writeln!(out, "{event}"))?;
                 break Err(sim::Failure { last_events: Vec::new(), ..failure });
@@ -47,23 +47,23 @@ pub(crate) fn run(recipe: &Recipe, seed: u64, args: &SimArgs, interrupt: &Interr
             Err(failure) => break Err(sim::explain(&plan, failure)),
         }
     };
-    let repeated = ended.and_then(|(report, ending)| match ending {
-        Ending::Passed => sim::repeat(&plan, &report).map(|()| (report, ending)),
-        _ => Ok((report, ending)),
+    let repeated = ended.and_then(|(report, exit)| match exit {
+        Exit::Passed => sim::repeat(&plan, &report).map(|()| (report, exit)),
+        _ => Ok((report, exit)),
     });
     match repeated {
-        Ok((report, ending)) => {
-            summary(&report, ending == Ending::Passed, &began, out)?;
-            if ending == Ending::Passed {
+        Ok((report, exit)) => {
+            summary(&report, exit == Exit::Passed, &began, out)?;
+            if exit == Exit::Passed {
                 writeln!(out, "seed={seed} passed, two equal runs")?;
             }
-            Ok(ending)
+            Ok(exit)
         }
         Err(failure) => tell(&failure, recipe, args.shrink, interrupt, out),
     }
 }
 
-fn summary(report: &Report, is_repeated: bool, began: &Began, out: &mut impl Write) -> Result<(), Failure> {
+fn summary(report: &Report, is_repeated: bool, began: &Stopwatch, out: &mut impl Write) -> Result<(), Failure> {
     let mut totals = Totals::default();
     totals.add(report);
     if is_repeated {

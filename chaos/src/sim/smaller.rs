@@ -4,7 +4,7 @@ use std::io::{
     IsTerminal, Write, {self},
 };
 
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::interrupt::Interrupt;
 use crate::sim::recipe::Recipe;
 

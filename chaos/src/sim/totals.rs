@@ -129,7 +129,7 @@ impl Totals {
     }
 
     /// The speed: virtual time against real time and processor time.
-    pub(crate) fn speed(&self, spent: &Spent) -> String {
+    pub(crate) fn speed(&self, spent: &Elapsed) -> String {
         let simulated = (self.simulated_us + self.repeated_us) as f64 / 1e6;
         let (wall, cpu) = (spent.wall.as_secs_f64(), spent.cpu.as_secs_f64());
         format!(
@@ -186,24 +186,24 @@ impl fmt::Display for Totals {
 }
 
 /// Real time and processor time since the beginning.
-pub(crate) struct Spent {
+pub(crate) struct Elapsed {
     pub(crate) wall: Duration,
     pub(crate) cpu: Duration,
 }
 
 /// The beginning.
-pub(crate) struct Began {
+pub(crate) struct Stopwatch {
     wall: Instant,
     cpu: Duration,
 }
 
-impl Began {
-    pub(crate) fn now() -> Began {
-        Began { wall: Instant::now(), cpu: cpu_time() }
+impl Stopwatch {
+    pub(crate) fn now() -> Stopwatch {
+        Stopwatch { wall: Instant::now(), cpu: cpu_time() }
     }
 
-    pub(crate) fn spent(&self) -> Spent {
-        Spent { wall: self.wall.elapsed(), cpu: cpu_time().saturating_sub(self.cpu) }
+    pub(crate) fn spent(&self) -> Elapsed {
+        Elapsed { wall: self.wall.elapsed(), cpu: cpu_time().saturating_sub(self.cpu) }
     }
 }
 

@@ -12,17 +12,17 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tests::wait::{WAIT_MAX, let_pass, wait_until};
-use tests::{Ran, host, place, process, programs};
+use tests::{CommandOutput, host, place, process, programs};
 
 use crate::up::lacks;
 
 /// A simulated host: network and mount namespaces that only this test uses, so that every change in them is made by chaos.
-struct Outside {
+struct IsolatedHost {
     holder: Child,
 }
 
-impl Outside {
-    fn new() -> Outside {
+impl IsolatedHost {
+    fn new() -> IsolatedHost {
         let mut command = Command::new("unshare");
         // Shared mounts, as with systemd: mounts of chaos would appear here, unless it prevents that.
         let setup = "mount --make-rshared / && ip link set lo up && echo ready && exec sleep infinity";
@@ -32,7 +32,7 @@ impl Outside {
         let mut ready = String::new();
         std::io::BufRead::read_line(&mut std::io::BufReader::new(holder.stdout.take().expect("a pipe")), &mut ready).expect("it says so");
         assert_eq!(ready, "ready\n");
-        Outside { holder }
+        IsolatedHost { holder }
     }
 
     fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
@@ -46,7 +46,7 @@ impl Outside {
         let show = |program: &str, args: &[&str]| {
             let mut command = self.command(program);
             command.args(args);
-            String::from_utf8(Ran::run(command, b"").expect_code(0).stdout).expect("text")
+            String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text")
         };
         let rules: String = show("iptables-save", &[]).lines().filter(|line| !line.starts_with('#')).collect();
         [show("ip", &["-o", "link"]), show("ip", &["-o", "addr"]), show("ip", &["route"]), rules, show("cat", &["/proc/self/mountinfo"])]
@@ -54,7 +54,7 @@ impl Outside {
     }
 }
 
-impl Drop for Outside {
+impl Drop for IsolatedHost {
     fn drop(&mut self) {
         let _ = self.holder.kill();
         let _ = self.holder.wait();
@@ -62,7 +62,7 @@ impl Drop for Outside {
 }
 
 /// A command for `chaos` on that host.
-fn chaos(outside: &Outside, dir: &Path, words: &[&str]) -> Command {
+fn chaos(outside: &IsolatedHost, dir: &Path, words: &[&str]) -> Command {
     let mut command = outside.command(programs::chaos());
     command.arg(words[0]).arg("--dir").arg(dir).args(&words[1..]);
     command
@@ -130,7 +130,7 @@ fn supervisor(dir: &Path) -> Option<Pid> {
 }
 
 fn kill_supervisor(dir: &Path) {
-    kill(supervisor(dir).expect("it has written its number"), Signal::SIGKILL).expect("it is there");
+    kill(supervisor(dir).expect("it has written its number"), Signal::SIGKILL).expect("it exists");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
         return;
     }
     let mut random = Rng::with_seed(host::seed());
-    let outside = Outside::new();
+    let outside = IsolatedHost::new();
     let before = outside.look();
     let [kvnode, with, seed] = up_words();
     for round in 0..effort::share(16).max(2) {
@@ -187,7 +187,7 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
         if ends_by_itself {
             wait_until("all processes have ended", WAIT_MAX, || processes(dir).is_empty());
         }
-        let cleaned = Ran::run(chaos(&outside, dir, &["clean"]), b"").expect_code(0);
+        let cleaned = CommandOutput::run(chaos(&outside, dir, &["clean"]), b"").expect_code(0);
         assert!(!ends_by_itself || !String::from_utf8_lossy(&cleaned.stdout).contains("processes"), "{cleaned}");
         assert_eq!(processes(dir), Vec::<String>::new());
         assert_eq!(outside.look(), before);
@@ -202,7 +202,7 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
 }
 
 /// Before it has its own namespace, a supervisor is in that of its parent.
-fn networks_of_holder(outside: &Outside) -> String {
+fn networks_of_holder(outside: &IsolatedHost) -> String {
     std::fs::read_link(format!("/proc/{}/ns/net", outside.holder.id())).expect("a namespace").to_string_lossy().into_owned()
 }
 
@@ -220,7 +220,7 @@ fn a_cluster_ends_with_the_process_given_to_the_option_with() {
     .expect("sleep starts");
     let mut command = crate::up::chaos(&["up", "--nodes=1", "--dir"]);
     command.arg(dir.path()).arg(format!("--kvnode={}", programs::kvnode().display())).arg(format!("--with={}", sleeper.id()));
-    Ran::run(command, b"").expect_code(0);
+    CommandOutput::run(command, b"").expect_code(0);
     assert_eq!(processes(dir.path()).len(), 3, "a supervisor, the holder, a node");
     sleeper.kill().and_then(|()| sleeper.wait()).expect("it ends");
     wait_until("all of it has ended", WAIT_MAX, || processes(dir.path()).is_empty());
@@ -234,7 +234,7 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
         return;
     }
     let mut random = Rng::with_seed(host::seed());
-    let outside = Outside::new();
+    let outside = IsolatedHost::new();
     let before = outside.look();
     for faults in ["kill,pause,partition", "crash-loop,wipe,disk-full"] {
         let out = place::directory();
@@ -249,12 +249,12 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
         assert!(run.try_wait().expect("a child").is_none(), "it is not over yet");
         if faults.contains("kill") {
             // `clean` does not touch a running supervisor. It waits for a while first, because a killed one needs time to end.
-            Ran::run(chaos(&outside, &dir, &["clean"]), b"").expect_code(64).expect_says(&["is up"]);
+            CommandOutput::run(chaos(&outside, &dir, &["clean"]), b"").expect_code(64).expect_output(&["is up"]);
             assert!(run.try_wait().expect("a child").is_none());
         }
         run.kill().and_then(|()| run.wait()).expect("SIGKILL");
         wait_until("all processes have ended", WAIT_MAX, || processes(&dir).is_empty());
-        Ran::run(chaos(&outside, &dir, &["clean"]), b"").expect_code(0);
+        CommandOutput::run(chaos(&outside, &dir, &["clean"]), b"").expect_code(0);
         assert_eq!(processes(&dir), Vec::<String>::new());
         assert_eq!(outside.look(), before);
     }
@@ -264,7 +264,7 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
 fn clean_removes_only_files_of_a_cluster() {
     let dir = place::directory();
     let dir = dir.path();
-    let clean = || Ran::run(crate::up::chaos(&["clean", "--dir", dir.to_str().expect("text")]), b"");
+    let clean = || CommandOutput::run(crate::up::chaos(&["clean", "--dir", dir.to_str().expect("text")]), b"");
     let all = ["control", "n1.pid", "n1x.pid", "pid", "sshd.pid"];
     let there = || {
         let entries = std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
@@ -275,7 +275,7 @@ fn clean_removes_only_files_of_a_cluster() {
     for name in all {
         std::fs::write(dir.join(name), "1\n").expect("a file");
     }
-    clean().expect_code(64).expect_says(&["is not a directory of chaos", "undo.jsonl"]);
+    clean().expect_code(64).expect_output(&["is not a directory of chaos", "undo.jsonl"]);
     assert_eq!(there(), all, "not even a lock is left");
     // A journal that contains only faults of other nodes does not make such files ours either.
     let journal = |lines: &str| std::fs::write(dir.join("undo.jsonl"), lines).expect("a file");
@@ -302,10 +302,10 @@ fn clean_with_force_does_not_kill_the_process_named_by_a_stale_pid_file() {
     let lock = Flock::lock(lock, FlockArg::LockExclusiveNonblock).expect("nobody else has it");
     let mut command = crate::up::chaos(&["clean", "--force", "--dir"]);
     command.arg(dir);
-    let ran = Ran::run(command, b"");
+    let ran = CommandOutput::run(command, b"");
     let lives = unrelated.try_wait().expect("a child").is_none();
     unrelated.kill().and_then(|()| unrelated.wait()).expect("it ends");
     assert!(lives, "{ran}");
-    ran.expect_code(74).expect_says(&["in use, but not by process"]);
+    ran.expect_code(74).expect_output(&["in use, but not by process"]);
     drop(lock);
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use tests::{Ran, place, programs};
+use tests::{CommandOutput, place, programs};
 
 use crate::up::{lacks, with_us};
 
@@ -25,7 +25,7 @@ fn the_examples_of_the_documentation_work() {
         .env("KVCLI_TIMEOUT", "60s")
         .env("CHAOS_WITH", &with_us()["--with=".len()..]);
     command.env("PATH", format!("{}:{}", programs::all().display(), std::env::var("PATH").expect("a path")));
-    let ran = Ran::run(command, b"").expect_code(0);
+    let ran = CommandOutput::run(command, b"").expect_code(0);
     let text = String::from_utf8_lossy(&ran.stdout);
     for words in ["hello", "still here", "healthy: 5/5 voters", "packets_cut", "stopped_ms", "chaos-run is clean"] {
         assert!(text.contains(words), "no {words:?} in\n{text}\n{}", ran.stderr);

@@ -1,7 +1,7 @@
 //! `chaos doctor`.
 
 use serde_json::Value;
-use tests::{Ran, host, place, programs};
+use tests::{CommandOutput, host, place, programs};
 
 use crate::up::{chaos, lacks};
 
@@ -11,7 +11,7 @@ fn doctor_prints_every_feature_and_what_is_missing_without_it() {
         return;
     }
     let kvnode = format!("--kvnode={}", programs::kvnode().display());
-    let ran = Ran::run(chaos(&["doctor", "--json", &kvnode]), b"").expect_code(0);
+    let ran = CommandOutput::run(chaos(&["doctor", "--json", &kvnode]), b"").expect_code(0);
     let lines: Vec<Value> = ran.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect();
     let names: Vec<&str> = lines.iter().filter_map(|line| line["name"].as_str()).collect();
     let expected = ["namespaces", "processes", "tun", "bridge", "iptables", "iptables-statistic", "netem", "tbf", "tmpfs", "kvnode"];
@@ -30,7 +30,7 @@ fn a_host_that_cannot_run_a_cluster_is_reported_as_unsupported() {
     let file = dir.path().join("kvnode");
     std::fs::write(&file, "").expect("a file");
     let kvnode = format!("--kvnode={}", file.display());
-    let ran = Ran::run(chaos(&["doctor", &kvnode]), b"").expect_code(5);
+    let ran = CommandOutput::run(chaos(&["doctor", &kvnode]), b"").expect_code(5);
     let text = String::from_utf8(ran.stdout).expect("text");
     let line = text.lines().find(|line| line.starts_with("kvnode")).expect("a line");
     assert!(line.contains(" no ") && line.contains("lost: everything"), "{line}");
@@ -46,7 +46,7 @@ fn without_namespaces_nothing_runs_and_no_run_passes() {
         let mut command = programs::command("unshare");
         let script = "echo 0 >/proc/sys/user/max_net_namespaces && exec \"$@\"";
         command.args(["--user", "--map-root-user", "sh", "-c", script, "sh"]).arg(tests::programs::chaos()).args(words);
-        Ran::run(command, b"")
+        CommandOutput::run(command, b"")
     };
     let kvnode = format!("--kvnode={}", programs::kvnode().display());
     let ran = inside(&["doctor", &kvnode]).expect_code(5);

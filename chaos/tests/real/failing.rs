@@ -8,7 +8,7 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
-use tests::{Ran, place, programs};
+use tests::{CommandOutput, place, programs};
 
 use crate::up::{Up, chaos, lacks};
 
@@ -35,7 +35,7 @@ fn a_fault_that_cannot_be_recorded_is_undone() {
     for words in ["kill n2", "pause n3", "partition n1"] {
         let mut all = vec!["inject"];
         all.extend(words.split(' '));
-        up.chaos(&all).expect_code(74).expect_says(&["cannot write faults.jsonl"]);
+        up.chaos(&all).expect_code(74).expect_output(&["cannot write faults.jsonl"]);
         assert_eq!(in_force(&up), Vec::<Value>::new());
         for name in ["n1", "n2", "n3"] {
             assert_eq!(up.node(name)["process"], "running", "after {words}");
@@ -55,12 +55,12 @@ fn a_node_that_cannot_be_started_does_not_run_and_its_fault_stays_in_force() {
     up.inject("kill n1");
     std::fs::create_dir(up.file("n1.pid")).expect("a directory, where a file should be written");
     // The last fault first; an error does not prevent the others.
-    up.chaos(&["heal"]).expect_code(74).expect_says(&["n1: cannot write its pid file"]);
+    up.chaos(&["heal"]).expect_code(74).expect_output(&["n1: cannot write its pid file"]);
     assert_eq!(in_force(&up), ["kill n1"]);
     assert_eq!((up.node("n1")["process"].clone(), processes_of(&up.file("n1"))), (json!("down"), 0));
     assert_eq!(up.node("n3")["process"], "running");
     // `chaos down` reports it, and nothing is lost.
-    up.chaos(&["down"]).expect_code(74).expect_says(&["n1: cannot write its pid file"]);
+    up.chaos(&["down"]).expect_code(74).expect_output(&["n1: cannot write its pid file"]);
     assert_eq!(in_force(&up), ["kill n1"]);
     std::fs::remove_dir(up.file("n1.pid")).expect("ours");
     let effect = up.heal();
@@ -102,7 +102,7 @@ fn if_the_second_of_two_nodes_cannot_be_wiped_the_first_is_restored() {
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
     let in_the_way = up.file("n2.wiped-1").join("mine");
     std::fs::create_dir_all(&in_the_way).expect("a directory");
-    up.chaos(&["inject", "wipe", "n1,n2"]).expect_code(74).expect_says(&["n2: cannot move its directory"]);
+    up.chaos(&["inject", "wipe", "n1,n2"]).expect_code(74).expect_output(&["n2: cannot move its directory"]);
     assert!(!up.file("n1.wiped-1").exists() && in_the_way.exists());
     assert_eq!(in_force(&up), Vec::<Value>::new());
     up.wait_healthy();
@@ -126,7 +126,7 @@ fn a_paused_node_that_another_process_resumed_can_be_healed_and_paused_again() {
     let up = Up::start(3);
     up.inject("pause n1");
     let pid = i32::try_from(up.pid("n1")).expect("a process");
-    kill(Pid::from_raw(pid), Signal::SIGCONT).expect("it is there");
+    kill(Pid::from_raw(pid), Signal::SIGCONT).expect("it exists");
     tests::wait::wait_until("it goes on", tests::wait::WAIT_MAX, || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process");
         stat.split(' ').nth(2) != Some("T")
@@ -148,11 +148,11 @@ fn a_cluster_that_cannot_start_is_refused_before_anything_is_created() {
     let up = |dir: &Path, kvnode: &Path| {
         let mut command = chaos(&["up", "--nodes=1", "--dir"]);
         command.arg(dir).arg("--kvnode").arg(kvnode);
-        Ran::run(command, b"")
+        CommandOutput::run(command, b"")
     };
-    up(&dir.path().join("run"), &file).expect_code(64).expect_says(&["not an executable program"]);
+    up(&dir.path().join("run"), &file).expect_code(64).expect_output(&["not an executable program"]);
     assert!(!dir.path().join("run/n1").exists());
     let odd = dir.path().join(OsStr::from_bytes(b"\xff"));
-    up(&odd, &programs::kvnode()).expect_code(64).expect_says(&["must be UTF-8"]);
+    up(&odd, &programs::kvnode()).expect_code(64).expect_output(&["must be UTF-8"]);
     assert!(!odd.exists());
 }

@@ -1,7 +1,7 @@
 //! The teaching labs' cases on real processes, with packet loss, delays, partitions and restarts: a selection, with one round each.
 //! `cargo xtask labs` runs all of them at full length.
 
-use tests::{Ran, host};
+use tests::{CommandOutput, host};
 
 use crate::up::{chaos, lacks};
 
@@ -11,7 +11,7 @@ fn lab(case: &str, name: &str) {
         return;
     }
     let seed = format!("--seed={}", host::seed());
-    let ran = Ran::run(chaos(&["lab", case, "--short", &seed]), b"").expect_code(0);
+    let ran = CommandOutput::run(chaos(&["lab", case, "--short", &seed]), b"").expect_code(0);
     let said = String::from_utf8_lossy(&ran.stdout).into_owned();
     host::report(said.lines().last().unwrap_or_default());
     assert!(said.contains(&format!("{case} passed in ")), "{said}");
@@ -44,6 +44,6 @@ fn m_l4_ten_clients_lock_and_unlock_on_a_bad_network_real() {
 
 #[test]
 fn an_unknown_case_is_named() {
-    let ran = Ran::run(chaos(&["lab", "K-Z9"]), b"").expect_code(64);
+    let ran = CommandOutput::run(chaos(&["lab", "K-Z9"]), b"").expect_code(64);
     assert!(ran.stderr.contains("no case K-Z9: `chaos lab list` prints them"), "{ran}");
 }

@@ -199,7 +199,7 @@ fn resets_refuse_new_connections_and_end_existing_ones() {
     let up = Up::start(3);
     up.inject("reset c1");
     // Refused at once, not timed out.
-    up.kvcli(&["--timeout", "3s", "get", "city"]).expect_code(3).expect_says(&["refused"]);
+    up.kvcli(&["--timeout", "3s", "get", "city"]).expect_code(3).expect_output(&["refused"]);
     assert!(figure(&up.heal(), "packets_reset") > 0);
 
     let old = up.leader();
@@ -243,7 +243,7 @@ fn without_tun_devices_the_firewall_provides_cuts_loss_and_resets_only() {
     for words in ["delay 5ms", "jitter 5ms", "reorder 5%", "duplicate 5%", "rate 64KiB"] {
         let mut all = vec!["inject"];
         all.extend(words.split(' '));
-        up.chaos(&all).expect_code(5).expect_says(&["TUN"]);
+        up.chaos(&all).expect_code(5).expect_output(&["TUN"]);
     }
     assert_eq!(up.status()["faults"], serde_json::json!([]));
 }

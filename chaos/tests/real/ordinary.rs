@@ -6,17 +6,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use tests::{Ran, host, process, programs};
+use tests::{CommandOutput, host, process, programs};
 
 use crate::up::{json, with_us};
 
 /// Runs the programs as an ordinary user, from a directory that every user can read.
-struct Ordinary {
+struct UnprivilegedUser {
     dir: tempfile::TempDir,
 }
 
-impl Ordinary {
-    fn new() -> Ordinary {
+impl UnprivilegedUser {
+    fn new() -> UnprivilegedUser {
         let dir = tempfile::Builder::new().prefix("kvraft-ordinary-").tempdir_in("/tmp").expect("a directory");
         let everybody = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("our file");
         everybody(dir.path(), 0o777);
@@ -25,19 +25,19 @@ impl Ordinary {
             std::fs::copy(program, &copy).expect("a copy");
             everybody(&copy, 0o755);
         }
-        Ordinary { dir }
+        UnprivilegedUser { dir }
     }
 
-    fn run(&self, words: &[&str]) -> Ran {
-        Ran::run(self.command(Command::new("setpriv"), words), b"")
+    fn run(&self, words: &[&str]) -> CommandOutput {
+        CommandOutput::run(self.command(Command::new("setpriv"), words), b"")
     }
 
     /// The same with TUN devices for all users, as on most systems: with another device node in a separate mount namespace.
-    fn run_with_tun(&self, words: &[&str]) -> Ran {
+    fn run_with_tun(&self, words: &[&str]) -> CommandOutput {
         let mut command = Command::new("unshare");
         let script = "mknod tun c 10 200 && chmod 666 tun && mount --bind tun /dev/net/tun && exec setpriv \"$@\"";
         command.args(["--mount", "sh", "-c", script, "sh"]);
-        Ran::run(self.command(command, words), b"")
+        CommandOutput::run(self.command(command, words), b"")
     }
 
     fn command(&self, under: Command, words: &[&str]) -> Command {
@@ -48,13 +48,13 @@ impl Ordinary {
     }
 
     /// Writes a value with `kvcli`.
-    fn put(&self, value: &str) -> Ran {
+    fn put(&self, value: &str) -> CommandOutput {
         let kvcli = self.dir.path().join("kvcli");
         self.run(&["exec", "--", kvcli.to_str().expect("text"), "--timeout", "60s", "put", "city", value])
     }
 }
 
-impl Drop for Ordinary {
+impl Drop for UnprivilegedUser {
     fn drop(&mut self) {
         let cleaned = self.run(&["clean", "--force"]);
         if !std::thread::panicking() {
@@ -69,7 +69,7 @@ fn an_unprivileged_user_can_start_a_cluster() {
     if host::lacks("userns", name) || host::lacks("iptables", name) {
         return;
     }
-    let ordinary = Ordinary::new();
+    let ordinary = UnprivilegedUser::new();
     let status = ordinary.run(&["doctor"]).expect_code(0);
     assert!(String::from_utf8_lossy(&status.stdout).contains("inside a user namespace"), "{status}");
     // The firewall works on every host where this test runs; TUN devices may be denied to ordinary users.
@@ -80,7 +80,7 @@ fn an_unprivileged_user_can_start_a_cluster() {
         ordinary.run(&["heal"]).expect_code(0);
         ordinary.put(words[1]).expect_code(0);
     }
-    ordinary.run(&["inject", "delay", "5ms"]).expect_code(5).expect_says(&["TUN"]);
+    ordinary.run(&["inject", "delay", "5ms"]).expect_code(5).expect_output(&["TUN"]);
     let status = json(&ordinary.run(&["status", "--json"]).expect_code(0));
     assert_eq!(status["backend"], "iptables");
     ordinary.run(&["down"]).expect_code(0);
@@ -92,7 +92,7 @@ fn an_unprivileged_user_with_tun_devices_has_every_fault() {
     if ["userns", "mount", "tun"].into_iter().any(|facility| host::lacks(facility, name)) {
         return;
     }
-    let ordinary = Ordinary::new();
+    let ordinary = UnprivilegedUser::new();
     ordinary.run_with_tun(&["up", &with_us()]).expect_code(0);
     assert_eq!(json(&ordinary.run(&["status", "--json"]).expect_code(0))["backend"], "tun");
     ordinary.run(&["inject", "delay", "100ms", "c1"]).expect_code(0);
@@ -108,7 +108,7 @@ fn a_node_that_an_unprivileged_user_may_not_kill_is_not_reported_as_killed() {
     if crate::up::lacks(name) {
         return;
     }
-    let ordinary = Ordinary::new();
+    let ordinary = UnprivilegedUser::new();
     let mut command = Command::new("sh");
     // It ends with its stdin, and so with this test.
     command.arg0("kvnode").args(["-c", "read line"]).stdin(Stdio::piped());
@@ -120,11 +120,11 @@ fn a_node_that_an_unprivileged_user_may_not_kill_is_not_reported_as_killed() {
     std::fs::write(file("nodes.toml"), entry).expect("a file");
     for fault in ["kill", "pause", "restart"] {
         let ran = ordinary.run(&["inject", "--nodes", "nodes.toml", "--yes-on-this-host", fault, "n1"]);
-        ran.expect_code(74).expect_says(&["cannot send SIG", "EPERM"]);
+        ran.expect_code(74).expect_output(&["cannot send SIG", "EPERM"]);
     }
     assert!(node.try_wait().expect("a child").is_none());
     let record = std::fs::read_to_string(file("chaos-run").join("faults.jsonl")).unwrap_or_default();
     assert!(!record.contains("killed") && !record.contains("stopped_ms"), "{record}");
-    ordinary.run(&["heal"]).expect_code(64).expect_says(&["no cluster is up"]);
+    ordinary.run(&["heal"]).expect_code(64).expect_output(&["no cluster is up"]);
     node.kill().and_then(|()| node.wait()).expect("it ends");
 }

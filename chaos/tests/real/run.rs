@@ -8,16 +8,16 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Ran, host, place, process, programs};
+use tests::{CommandOutput, host, place, process, programs};
 
 use crate::up::{chaos, lacks};
 
 /// Runs with these flags, in a directory of the test's own.
-fn run(out: &Path, flags: &[&str]) -> Ran {
+fn run(out: &Path, flags: &[&str]) -> CommandOutput {
     let (out, kvnode) = (format!("--out={}", out.display()), format!("--kvnode={}", programs::kvnode().display()));
     let mut words = vec!["run", &out, &kvnode];
     words.extend(flags);
-    Ran::run(chaos(&words), b"")
+    CommandOutput::run(chaos(&words), b"")
 }
 
 /// A machine that stalls can use up the few seconds of a run. So an attempt that lacks evidence says what is missing, and is repeated twice at most.
@@ -77,7 +77,7 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     assert!(of("begin").len() == plan.len() + 1 && of("end").len() == plan.len() + 1, "{plan:?} {faults:?}");
     assert!(of("end").iter().all(|line| line["effect"].as_object().is_some_and(|effect| !effect.is_empty())), "{faults:?}");
     // The saved history can be checked again.
-    Ran::run(chaos(&["check", out.join("latest/history.jsonl").to_str().expect("text")]), b"").expect_code(0);
+    CommandOutput::run(chaos(&["check", out.join("latest/history.jsonl").to_str().expect("text")]), b"").expect_code(0);
     // At the end all nodes were killed after a write, which was found again.
     assert_eq!(history.iter().filter(|op| op["key"] == "last" && op["outcome"] == "ok").count(), 2, "one write and one read");
     let log = std::fs::read_to_string(out.join("latest/n1.log")).expect("the log of n1");
@@ -196,7 +196,7 @@ fn an_applied_write_without_a_reply_gets_its_position() {
     // The run has passed, so the traces were removed.
     let left = ["n1", "n2", "n3"].map(|node| dir.path().join(format!("latest/{node}.applied.jsonl")).exists());
     assert_eq!(left, [false; 3]);
-    Ran::run(chaos(&["check", dir.path().join("latest/history.jsonl").to_str().expect("text")]), b"").expect_code(0);
+    CommandOutput::run(chaos(&["check", dir.path().join("latest/history.jsonl").to_str().expect("text")]), b"").expect_code(0);
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn interrupted_history() -> Vec<Value> {
     process::signal(&child, Signal::SIGINT);
     let output = child.wait_with_output().expect("it ends");
     assert_eq!(output.status.code(), Some(130), "{output:?}");
-    Ran::run(chaos(&["check", history.to_str().expect("text")]), b"").expect_code(0);
+    CommandOutput::run(chaos(&["check", history.to_str().expect("text")]), b"").expect_code(0);
     lines(dir.path(), "history.jsonl")
 }
 
@@ -292,7 +292,7 @@ fn a_missing_kvnode_leaves_no_directory_of_a_run() {
     let dir = place::directory();
     let out = dir.path().join("runs");
     let words = ["run", &format!("--out={}", out.display()), "--kvnode=no/such/kvnode"];
-    Ran::run(chaos(&words), b"").expect_code(64).expect_says(&["no/such/kvnode"]);
+    CommandOutput::run(chaos(&words), b"").expect_code(64).expect_output(&["no/such/kvnode"]);
     assert!(!out.exists(), "nothing was begun");
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::wait::{WAIT_MAX, wait_for};
-use tests::{Ran, host, place, programs};
+use tests::{CommandOutput, host, place, programs};
 
 /// A cluster that `chaos up` has started in its own directory.
 pub(crate) struct Up {
@@ -59,7 +59,7 @@ impl Up {
     }
 
     /// `chaos up`.
-    pub(crate) fn up(&self, nodes: usize, more: &[&str]) -> Ran {
+    pub(crate) fn up(&self, nodes: usize, more: &[&str]) -> CommandOutput {
         let (nodes, kvnode) = (format!("--nodes={nodes}"), format!("--kvnode={}", programs::kvnode().display()));
         let mut words = vec!["up", &nodes, &kvnode];
         let with = with_us();
@@ -69,8 +69,8 @@ impl Up {
     }
 
     /// Runs any command on this cluster; words after `--` stay at the end.
-    pub(crate) fn chaos(&self, words: &[&str]) -> Ran {
-        Ran::run(self.command(words), b"")
+    pub(crate) fn chaos(&self, words: &[&str]) -> CommandOutput {
+        CommandOutput::run(self.command(words), b"")
     }
 
     /// The same as a command that is not started yet.
@@ -102,12 +102,12 @@ impl Up {
     }
 
     /// `kvcli` on the host of c1.
-    pub(crate) fn kvcli(&self, words: &[&str]) -> Ran {
+    pub(crate) fn kvcli(&self, words: &[&str]) -> CommandOutput {
         self.kvcli_as("c1", words)
     }
 
     /// `kvcli` on any host.
-    pub(crate) fn kvcli_as(&self, host: &str, words: &[&str]) -> Ran {
+    pub(crate) fn kvcli_as(&self, host: &str, words: &[&str]) -> CommandOutput {
         let kvcli = programs::kvcli();
         let mut all = vec!["exec", "--as", host, "--", kvcli.to_str().expect("text")];
         all.extend(words);
@@ -178,6 +178,6 @@ impl Drop for Up {
 }
 
 /// What a command printed.
-pub(crate) fn json(ran: &Ran) -> Value {
+pub(crate) fn json(ran: &CommandOutput) -> Value {
     serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}\n{ran}"))
 }

@@ -12,14 +12,14 @@ use raft::Index;
 use wire::{Item, KeyWrite, LockOp, Op, OwnedTransaction, Value, Written, limits};
 
 use super::content::Memory;
-use super::thread::{BufferEvent, Call, Request, Thread, now_us};
+use super::thread::{BufferEvent, CacheCall, Call, Thread, now_us};
 use super::upkeep::Upkeep;
 use crate::answer::{Answer, Reading};
-use crate::ask::{Ask, Range};
 use crate::driver::Driver;
 use crate::error::{ClerkError, local};
 use crate::handle::Clerk;
 use crate::handle::transaction::{Keys, Transaction, run_until_done};
+use crate::request::{Range, Request};
 use crate::transport::micros;
 
 /// Settings of a cache.
@@ -60,7 +60,7 @@ pub struct Cached {
 /// The thread ends when this is dropped, after a second at the latest.
 #[derive(Debug)]
 struct Handle {
-    requests: Option<Sender<Request>>,
+    requests: Option<Sender<CacheCall>>,
     thread: Option<JoinHandle<()>>,
     /// Wakes it.
     wake: Arc<EventFd>,
@@ -123,7 +123,7 @@ impl Cached {
 
     #[cold]
     fn get_from_cluster(&self, key: &[u8]) -> Result<Reading, ClerkError> {
-        match self.call(Call::Plain(Ask::Get { key: key.to_vec() }))? {
+        match self.call(Call::Plain(Request::Get { key: key.to_vec() }))? {
             Answer::Value { value, position } => Ok(Reading { value, position }),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -141,7 +141,7 @@ impl Cached {
         {
             return Ok(Listing { items, position });
         }
-        match self.call(Call::Plain(Ask::Scan(range)))? {
+        match self.call(Call::Plain(Request::Scan(range)))? {
             Answer::Page { page, .. } => Ok(Listing { items: page.items, position: page.position }),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -189,12 +189,12 @@ impl Cached {
 
     /// Passes a call to the thread. Returns the channel for its answer, which stays empty if the thread has ended.
     pub(super) fn send(&self, call: Call) -> Receiver<Result<Answer, ClerkError>> {
-        if matches!(&call, Call::Plain(ask) if !ask.is_write()) {
+        if matches!(&call, Call::Plain(request) if !request.is_write()) {
             self.thread.misses.fetch_add(1, Ordering::Relaxed);
         }
         let (answer, answered) = channel();
         let requests = self.thread.requests.as_ref().expect("they end with the last clone");
-        let _ = requests.send(Request { call, answer });
+        let _ = requests.send(CacheCall { call, answer });
         self.thread.wake();
         answered
     }
@@ -215,7 +215,7 @@ impl Keys for Cached {
         {
             return Ok(keys.into_iter().zip(found).filter_map(|(key, reading)| Some((key, reading.value?.version))).collect());
         }
-        match self.call(Call::Plain(Ask::GetMany { keys, stale: false }))? {
+        match self.call(Call::Plain(Request::GetMany { keys, stale: false }))? {
             Answer::Page { page, .. } => Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect()),
             _ => unreachable!("the core answers what was asked"),
         }

@@ -11,11 +11,11 @@ use wire::{Condition, Item, Op, OwnedTransaction, Page, WriteOutcome, limits};
 
 use super::upkeep::{Job, Upkeep};
 use crate::answer::Answer;
-use crate::ask::{Ask, Range};
 use crate::core::CallNumber;
 use crate::driver::Driver;
 use crate::error::ClerkError;
 use crate::keep_alive::since_boot;
+use crate::request::{Range, Request};
 use crate::transport::micros;
 
 /// The longest interval between two checks of the clock: a timeout does not advance while the machine is suspended.
@@ -33,7 +33,7 @@ pub(super) enum BufferEvent {
 }
 
 #[derive(Debug)]
-pub(super) struct Request {
+pub(super) struct CacheCall {
     pub(super) call: Call,
     pub(super) answer: Answered,
 }
@@ -41,7 +41,7 @@ pub(super) struct Request {
 #[derive(Clone, Debug)]
 pub(super) enum Call {
     /// A read, or a write that does not fit into a transaction.
-    Plain(Ask),
+    Plain(Request),
     /// A transaction that needs no check of the claim to be right, with the keys that it writes.
     Write(OwnedTransaction, Vec<Vec<u8>>),
     /// Keys to write if this claim still holds; otherwise nothing happens.
@@ -61,7 +61,7 @@ pub(super) struct Thread {
     pub(super) prefix: Vec<u8>,
     pub(super) upkeep: Upkeep,
     pub(super) calls: BTreeMap<CallNumber, PendingCall>,
-    pub(super) received: Receiver<Request>,
+    pub(super) received: Receiver<CacheCall>,
     pub(super) wake: Arc<EventFd>,
     /// Is notified when the claim becomes unwanted.
     pub(super) buffer: Option<Sender<BufferEvent>>,
@@ -73,7 +73,7 @@ type Answered = Sender<Result<Answer, ClerkError>>;
 
 pub(super) enum PendingCall {
     Job(Job),
-    Plain(Ask, Answered),
+    Plain(Request, Answered),
     /// A scan of this range, with the pages so far.
     Scan(Range, Vec<Item>, Answered),
     Write(OwnWrite, Answered),
@@ -106,8 +106,8 @@ impl Thread {
                     }
                 }
             }
-            while let Some((job, ask, timeout_us)) = self.upkeep.next(now_us()) {
-                let call = self.clerk.submit(ask, Duration::from_micros(timeout_us));
+            while let Some((job, request, timeout_us)) = self.upkeep.next(now_us()) {
+                let call = self.clerk.submit(request, Duration::from_micros(timeout_us));
                 self.calls.insert(call, PendingCall::Job(job));
             }
             if until.is_some_and(|until| self.calls.is_empty() && self.upkeep.has_ended() || until <= since_boot()) {
@@ -129,22 +129,22 @@ impl Thread {
         }
     }
 
-    fn submit(&mut self, ask: Ask, pending: PendingCall) {
+    fn submit(&mut self, request: Request, pending: PendingCall) {
         let timeout = self.clerk.options.timeout;
-        let call = self.clerk.submit(ask, timeout);
+        let call = self.clerk.submit(request, timeout);
         self.calls.insert(call, pending);
     }
 
-    fn begin(&mut self, Request { call, answer }: Request) {
+    fn begin(&mut self, CacheCall { call, answer }: CacheCall) {
         match call {
-            Call::Plain(Ask::Scan(range)) => self.submit(Ask::Scan(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
-            Call::Plain(ask) => self.submit(ask.clone(), PendingCall::Plain(ask, answer)),
+            Call::Plain(Request::Scan(range)) => self.submit(Request::Scan(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
+            Call::Plain(request) => self.submit(request.clone(), PendingCall::Plain(request, answer)),
             Call::Write(transaction, keys) => {
                 // Without room for the check, the cluster ends the claim first.
                 let token = if has_room(&transaction, &self.prefix) { self.upkeep.writes(&keys) } else { None };
                 let Some(token) = token else {
-                    let ask = Ask::from(Op::Transaction(transaction.borrow()));
-                    return self.submit(ask.clone(), PendingCall::Plain(ask, answer));
+                    let request = Request::from(Op::Transaction(transaction.borrow()));
+                    return self.submit(request.clone(), PendingCall::Plain(request, answer));
                 };
                 let (mut checked, own_check) = (transaction.clone(), transaction.borrow().checks().len());
                 checked.check(&self.prefix, Condition::Locked(token));
@@ -172,14 +172,14 @@ impl Thread {
             (PendingCall::Scan(range, mut items, answer), Ok(Answer::Page { page, next })) => {
                 items.extend(page.items);
                 if let Some(cursor) = next {
-                    return self.submit(Ask::ScanNext { cursor }, PendingCall::Scan(range, items, answer));
+                    return self.submit(Request::ScanNext { cursor }, PendingCall::Scan(range, items, answer));
                 }
                 if range == Range::prefix(&self.prefix[..]) {
                     self.upkeep.has_read_all(page.position, items.clone());
                 }
                 drop(answer.send(Ok(Answer::Page { page: Page { items, ..page }, next })));
             }
-            (PendingCall::Plain(Ask::Get { key }, answer), Ok(Answer::Value { value, position })) => {
+            (PendingCall::Plain(Request::Get { key }, answer), Ok(Answer::Value { value, position })) => {
                 self.upkeep.has_read(position, key, value.clone());
                 drop(answer.send(Ok(Answer::Value { value, position })));
             }
@@ -191,7 +191,7 @@ impl Thread {
                         WriteOutcome::CheckFailed(check) if usize::from(check) == own_check => {
                             self.upkeep.has_written(token, &keys, Err(())); // the claim has ended
                             return match again {
-                                Some(transaction) => self.begin(Request { call: Call::Write(transaction, keys), answer }),
+                                Some(transaction) => self.begin(CacheCall { call: Call::Write(transaction, keys), answer }),
                                 None => drop(answer.send(outcome)),
                             };
                         }

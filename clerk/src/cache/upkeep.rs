@@ -10,9 +10,9 @@ use wire::{ClaimState, Item, LeaseId, LeaseOp, LockOp, Op, Value, WriteOutcome};
 
 use super::content::{Claim, Content, Memory};
 use crate::answer::{Answer, Reading};
-use crate::ask::{Ask, Range};
 use crate::backoff::Backoff;
 use crate::error::ClerkError;
+use crate::request::{Range, Request};
 use crate::transport::micros;
 
 /// The shortest pause before an unwanted claim is made again: the writer may write several keys. If most claims soon become unwanted, the pause grows.
@@ -100,22 +100,22 @@ impl Upkeep {
     }
 
     /// The next call to submit, with its timeout in microseconds. Call it until it returns `None`, after every other method.
-    pub fn next(&mut self, now_us: u64) -> Option<(Job, Ask, u64)> {
+    pub fn next(&mut self, now_us: u64) -> Option<(Job, Request, u64)> {
         if let Some(token) = self.released.pop_first() {
-            let ask = Op::Lock(LockOp::Release { name: &self.prefix, token }).into();
-            return self.submit(now_us, Job::Release(token), ask, self.ttl_us);
+            let request = Op::Lock(LockOp::Release { name: &self.prefix, token }).into();
+            return self.submit(now_us, Job::Release(token), request, self.ttl_us);
         }
         self.left.retain(|_, until_us| now_us < *until_us);
         if let Some((token, until_us)) = self.left.iter().find(|(token, _)| !self.jobs.contains_key(&Job::Leave(**token))) {
-            let ask = Ask::WaitLock { name: self.prefix.clone(), token: *token, wait_ms: WAIT_MS, unused: true };
-            return self.submit(now_us, Job::Leave(*token), ask, until_us - now_us);
+            let request = Request::WaitLock { name: self.prefix.clone(), token: *token, wait_ms: WAIT_MS, unused: true };
+            return self.submit(now_us, Job::Leave(*token), request, until_us - now_us);
         }
         let Some(claim) = self.content.claim.clone() else {
             if self.due_us().is_none_or(|due_us| now_us < due_us) {
                 return None;
             }
-            let ask = Op::Lock(LockOp::Cache { prefix: &self.prefix, shared: self.shared, ttl_ms: self.ttl_us / 1000 }).into();
-            return self.submit(now_us, Job::Claim, ask, self.ttl_us);
+            let request = Op::Lock(LockOp::Cache { prefix: &self.prefix, shared: self.shared, ttl_ms: self.ttl_us / 1000 }).into();
+            return self.submit(now_us, Job::Claim, request, self.ttl_us);
         };
         let (token, left_us) = (claim.token, claim.until_us.load(Ordering::Relaxed).saturating_sub(now_us));
         if left_us == 0 {
@@ -137,19 +137,19 @@ impl Upkeep {
             return self.submit(now_us, Job::Renew(token), Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }).into(), left_us);
         }
         if self.needs_refresh() {
-            let ask = Ask::Watch { range: Range::prefix(&self.prefix[..]), since: self.content.position, wait_ms: 0 };
-            return self.submit(now_us, Job::Refresh, ask, left_us);
+            let request = Request::Watch { range: Range::prefix(&self.prefix[..]), since: self.content.position, wait_ms: 0 };
+            return self.submit(now_us, Job::Refresh, request, left_us);
         }
         if !self.is_unwanted && !self.jobs.contains_key(&Job::Wait(token)) {
-            let ask = Ask::WaitLock { name: self.prefix.clone(), token, wait_ms: WAIT_MS, unused: false };
-            return self.submit(now_us, Job::Wait(token), ask, left_us);
+            let request = Request::WaitLock { name: self.prefix.clone(), token, wait_ms: WAIT_MS, unused: false };
+            return self.submit(now_us, Job::Wait(token), request, left_us);
         }
         None
     }
 
-    fn submit(&mut self, now_us: u64, job: Job, ask: Ask, timeout_us: u64) -> Option<(Job, Ask, u64)> {
+    fn submit(&mut self, now_us: u64, job: Job, request: Request, timeout_us: u64) -> Option<(Job, Request, u64)> {
         self.jobs.insert(job, now_us);
-        Some((job, ask, timeout_us))
+        Some((job, request, timeout_us))
     }
 
     /// When to call `next` again if nothing else happens.

@@ -7,14 +7,14 @@ use raft::Index;
 use super::servers::ServerId;
 use super::sessions::CallSlot;
 use super::timeouts::Timeouts;
-use crate::ask::Ask;
 use crate::core::RequestId;
 use crate::reason::Reason;
-use crate::token::Purpose;
+use crate::request::Request;
+use crate::resume_token::Purpose;
 
 #[derive(Debug)]
 pub(super) struct Call {
-    pub(super) ask: Ask,
+    pub(super) request: Request,
     pub(super) deadline_us: u64,
     /// Its entry among the timers.
     pub(super) timer_us: Option<u64>,
@@ -71,9 +71,9 @@ pub(super) enum AttemptKind {
 }
 
 impl Call {
-    pub(super) fn new(ask: Ask, deadline_us: u64) -> Call {
+    pub(super) fn new(request: Request, deadline_us: u64) -> Call {
         Call {
-            ask,
+            request,
             deadline_us,
             timer_us: None,
             slot: None,
@@ -91,13 +91,13 @@ impl Call {
 
     /// Whether any attempt may have taken effect, or may yet.
     pub(super) fn maybe(&self) -> bool {
-        self.ask.is_write() && (self.lost || self.attempts.values().any(|attempt| attempt.kind == AttemptKind::Call))
+        self.request.is_write() && (self.lost || self.attempts.values().any(|attempt| attempt.kind == AttemptKind::Call))
     }
 
     /// This attempt will not be answered any more.
     pub(super) fn lose(&mut self, request: RequestId) {
         if self.attempts.remove(&request).is_some_and(|attempt| attempt.kind == AttemptKind::Call) {
-            self.lost |= self.ask.is_write();
+            self.lost |= self.request.is_write();
         }
     }
 
@@ -120,8 +120,8 @@ impl Call {
     /// How long a server may wait for a change before it replies. Only the first one waits. If another takes its place, an immediate reply shows that it
     /// is alive.
     pub(super) fn wait_ms(&self) -> u32 {
-        match self.ask {
-            Ask::Watch { wait_ms, .. } | Ask::WaitLock { wait_ms, .. } if self.reasons.is_empty() => wait_ms,
+        match self.request {
+            Request::Watch { wait_ms, .. } | Request::WaitLock { wait_ms, .. } if self.reasons.is_empty() => wait_ms,
             _ => 0,
         }
     }
@@ -135,7 +135,9 @@ impl Call {
     pub(super) fn next_due_us(&self, timeouts: &Timeouts) -> u64 {
         match self.phase {
             // Only this node has the next page, so wait for it to the end.
-            Phase::Waiting { .. } if matches!(self.ask, Ask::ScanNext { .. } | Ask::Backup { cursor: Some(_) }) => self.deadline_us,
+            Phase::Waiting { .. } if matches!(self.request, Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }) => {
+                self.deadline_us
+            }
             Phase::Waiting { since_us, .. } => self.deadline_us.min(since_us + self.reply_us(timeouts)),
             Phase::Pausing { until_us } => self.deadline_us.min(until_us),
             Phase::Joining(_) => self.deadline_us.min(self.joining_until_us),

@@ -18,7 +18,7 @@ enum Step {
     Connect { which: usize, leader: Option<u64> },
     Fail { which: usize },
     End { which: usize },
-    Answer { which: usize, how: How },
+    Answer { which: usize, how: Behaviour },
     Repeat { which: usize },
     Pass { ms: u64 },
     GiveUp { which: usize },
@@ -35,7 +35,7 @@ enum Kind {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum How {
+enum Behaviour {
     Done,
     NotLeader(Option<u64>),
     LostAfterAll,
@@ -47,7 +47,7 @@ enum How {
 
 /// What really happened to a write.
 #[derive(Debug)]
-struct Truth {
+struct ActualOutcome {
     /// Session and sequence number, the same in every attempt.
     id: (SessionId, u64),
     /// It took effect; later attempts get the same reply.
@@ -58,13 +58,13 @@ struct Truth {
 
 fn step() -> impl Strategy<Value = Step> {
     let how = prop_oneof![
-        3 => Just(How::Done),
-        2 => prop_oneof![Just(None), (1u64..=3).prop_map(Some)].prop_map(How::NotLeader),
-        1 => Just(How::LostAfterAll),
-        1 => Just(How::LostAndDone),
-        1 => Just(How::Replaced),
-        1 => Just(How::Busy),
-        1 => Just(How::Forming),
+        3 => Just(Behaviour::Done),
+        2 => prop_oneof![Just(None), (1u64..=3).prop_map(Some)].prop_map(Behaviour::NotLeader),
+        1 => Just(Behaviour::LostAfterAll),
+        1 => Just(Behaviour::LostAndDone),
+        1 => Just(Behaviour::Replaced),
+        1 => Just(Behaviour::Busy),
+        1 => Just(Behaviour::Forming),
     ];
     let kind = prop_oneof![
         4 => Just(Kind::Write),
@@ -88,7 +88,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct Walk {
     script: Script,
     /// By key; each call has its own.
-    truth: BTreeMap<Vec<u8>, Truth>,
+    truth: BTreeMap<Vec<u8>, ActualOutcome>,
     /// Every call with its key and kind.
     calls: Vec<(CallNumber, Vec<u8>, Kind)>,
     /// The connection of each scan, by scan number.
@@ -144,14 +144,14 @@ impl Walk {
         match *step {
             Step::Submit { kind, timeout_ms } => {
                 let key = format!("{}", self.calls.len());
-                let (kind, ask) = match (kind, self.cursor()) {
+                let (kind, request) = match (kind, self.cursor()) {
                     (Kind::Write, _) => (kind, put(&key)),
                     (Kind::Get, _) => (kind, get(&key)),
-                    (Kind::GetStale, _) => (kind, Ask::GetStale { key: key.clone().into_bytes() }),
-                    (Kind::ScanNext, Some(cursor)) => (kind, Ask::ScanNext { cursor }),
-                    (Kind::Scan | Kind::ScanNext, _) => (Kind::Scan, Ask::Scan(Range::default())),
+                    (Kind::GetStale, _) => (kind, Request::GetStale { key: key.clone().into_bytes() }),
+                    (Kind::ScanNext, Some(cursor)) => (kind, Request::ScanNext { cursor }),
+                    (Kind::Scan | Kind::ScanNext, _) => (Kind::Scan, Request::Scan(Range::default())),
                 };
-                let call = self.script.submit_for(ask, timeout_ms * MS);
+                let call = self.script.submit_for(request, timeout_ms * MS);
                 self.calls.push((call, key.into_bytes(), kind));
             }
             Step::Connect { which, leader } => {
@@ -206,13 +206,13 @@ impl Walk {
     /// Takes the requests that the nodes have received.
     fn notice(&mut self) {
         for seen in std::mem::take(&mut self.script.asked) {
-            if let What::Write { call: CallId { session, seq, .. }, key } = &seen.what {
+            if let RequestKind::Write { call: CallId { session, seq, .. }, key } = &seen.what {
                 let id = (*session, *seq);
-                let truth = self.truth.entry(key.clone()).or_insert(Truth { id, done: false, open_attempts: 0 });
+                let truth = self.truth.entry(key.clone()).or_insert(ActualOutcome { id, done: false, open_attempts: 0 });
                 assert_eq!(truth.id, id, "a retry under another number can take effect twice");
                 truth.open_attempts += 1;
             }
-            if let What::ScanNext(scan) = seen.what {
+            if let RequestKind::ScanNext(scan) = seen.what {
                 assert_eq!(self.scans[&scan], seen.connection, "nobody else has that page");
             }
             self.seen.push(seen);
@@ -222,54 +222,54 @@ impl Walk {
     fn read(&mut self, seen: &Seen) -> Reply {
         let (value, position) = (None, Index(self.position));
         let scan = match seen.what {
-            What::GetStale(_) => return Reply::StaleValue { value, position, age_ms: None },
-            What::Scan { .. } => {
+            RequestKind::GetStale(_) => return Reply::StaleValue { value, position, age_ms: None },
+            RequestKind::Scan { .. } => {
                 let scan = self.scans.len() as u64;
                 self.scans.insert(scan, seen.connection);
                 scan
             }
-            What::ScanNext(scan) => scan,
+            RequestKind::ScanNext(scan) => scan,
             _ => return Reply::Value { value, position },
         };
         Reply::Page(wire::Page { scan, position, age_ms: None, last: false, items: Vec::new() })
     }
 
-    fn answer(&mut self, seen: &Seen, how: How) -> Reply {
-        let What::Write { key, .. } = &seen.what else {
+    fn answer(&mut self, seen: &Seen, how: Behaviour) -> Reply {
+        let RequestKind::Write { key, .. } = &seen.what else {
             return match how {
-                How::NotLeader(leader) => not_leader(leader),
-                How::LostAfterAll | How::LostAndDone => Reply::LeadershipLost,
-                How::Busy => Reply::Busy { reason: BusyReason::Waiting },
-                How::Replaced if matches!(seen.what, What::Scan { .. } | What::ScanNext(_)) => Reply::ScanLost,
-                How::Done | How::Forming | How::Replaced => self.read(seen),
+                Behaviour::NotLeader(leader) => not_leader(leader),
+                Behaviour::LostAfterAll | Behaviour::LostAndDone => Reply::LeadershipLost,
+                Behaviour::Busy => Reply::Busy { reason: BusyReason::Waiting },
+                Behaviour::Replaced if matches!(seen.what, RequestKind::Scan { .. } | RequestKind::ScanNext(_)) => Reply::ScanLost,
+                Behaviour::Done | Behaviour::Forming | Behaviour::Replaced => self.read(seen),
             };
         };
         let truth = self.truth.get_mut(key).expect("a request that was noticed");
         match how {
-            How::Done => {
+            Behaviour::Done => {
                 truth.done = true;
                 truth.open_attempts -= 1;
                 self.position += 1;
                 Reply::Written(wire::Written { outcome: WriteOutcome::Done, version: 1, position: Index(self.position) })
             }
-            How::LostAfterAll => Reply::LeadershipLost, // the attempt may take effect at any time
-            How::LostAndDone => {
+            Behaviour::LostAfterAll => Reply::LeadershipLost, // the attempt may take effect at any time
+            Behaviour::LostAndDone => {
                 truth.done = true;
                 Reply::LeadershipLost
             }
-            How::NotLeader(leader) => {
+            Behaviour::NotLeader(leader) => {
                 truth.open_attempts -= 1;
                 not_leader(leader)
             }
-            How::Replaced => {
+            Behaviour::Replaced => {
                 truth.open_attempts -= 1;
                 Reply::Replaced
             }
-            How::Busy => {
+            Behaviour::Busy => {
                 truth.open_attempts -= 1;
                 Reply::Busy { reason: BusyReason::Waiting }
             }
-            How::Forming => {
+            Behaviour::Forming => {
                 truth.open_attempts -= 1;
                 Reply::Forming { missing: vec!["n3".into()] }
             }

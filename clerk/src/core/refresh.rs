@@ -87,7 +87,7 @@ impl Core {
                 && server.dialled_us + self.timeouts.reply_us <= self.now_us
                 && matches!(reason, Reason::NotLeader(_) | Reason::NotReady(_) | Reason::PositionGone(_));
             // The outcome of an unanswered write would become unknown.
-            if is_stuck && !self.calls.values().any(|call| call.ask.is_write() && call.attempt_at(id).is_some()) {
+            if is_stuck && !self.calls.values().any(|call| call.request.is_write() && call.attempt_at(id).is_some()) {
                 self.drop_server(id, reason);
             }
         }

@@ -16,7 +16,7 @@ use super::*;
 
 fn call_of(seen: &Seen) -> wire::CallId {
     match &seen.what {
-        What::Write { call, .. } => *call,
+        RequestKind::Write { call, .. } => *call,
         other => panic!("a write, not {other:?}"),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::{ClusterId, Index, NodeId};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    CallId, Command, FrameBuffer, Hello, Kind, MemberAddress, Op, Reply, Request, SessionId, Welcome, WriteOutcome, Written, decode_hello,
+    CallId, Command, FrameBuffer, Hello, Kind, MemberAddress, Op, Reply, SessionId, Welcome, WriteOutcome, Written, decode_hello,
     decode_request, encode_reply, encode_welcome,
 };
 
@@ -21,11 +21,11 @@ pub(super) struct Seen {
     pub(super) connection: ConnectionId,
     pub(super) address: String,
     pub(super) id: u64,
-    pub(super) what: What,
+    pub(super) what: RequestKind,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum What {
+pub(super) enum RequestKind {
     Write { call: CallId, key: Vec<u8> },
     Get(Vec<u8>),
     GetStale(Vec<u8>),
@@ -53,12 +53,12 @@ pub(super) struct Script {
     pub(super) closed_count: usize,
 }
 
-pub(super) fn put(key: &str) -> Ask {
+pub(super) fn put(key: &str) -> Request {
     Op::Put { key: key.as_bytes(), value: b"v" }.into()
 }
 
-pub(super) fn get(key: &str) -> Ask {
-    Ask::Get { key: key.into() }
+pub(super) fn get(key: &str) -> Request {
+    Request::Get { key: key.into() }
 }
 
 pub(super) fn written(position: u64) -> Reply {
@@ -104,18 +104,18 @@ impl Script {
         }
     }
 
-    pub(super) fn submit(&mut self, ask: Ask) -> CallNumber {
-        self.submit_for(ask, 5_000 * MS)
+    pub(super) fn submit(&mut self, request: Request) -> CallNumber {
+        self.submit_for(request, 5_000 * MS)
     }
 
-    pub(super) fn submit_for(&mut self, ask: Ask, timeout_us: u64) -> CallNumber {
-        let call = self.core.submit(self.now_us, ask, timeout_us);
+    pub(super) fn submit_for(&mut self, request: Request, timeout_us: u64) -> CallNumber {
+        let call = self.core.submit(self.now_us, request, timeout_us);
         self.pump();
         call
     }
 
-    pub(super) fn resume(&mut self, ask: Ask, token: Token) -> CallNumber {
-        let call = self.core.resume(self.now_us, ask, token, 5_000 * MS);
+    pub(super) fn resume(&mut self, request: Request, token: ResumeToken) -> CallNumber {
+        let call = self.core.resume(self.now_us, request, token, 5_000 * MS);
         self.pump();
         call
     }
@@ -244,9 +244,9 @@ impl Script {
                 }
                 let (id, request) = decode_request(frame).expect("a request");
                 let what = match request {
-                    Request::Write { command } => match Command::decode(command).expect("a command") {
+                    wire::Request::Write { command } => match Command::decode(command).expect("a command") {
                         Command::Write { call, op } => {
-                            What::Write { call, key: op.key().expect("the scripts run no transactions").to_vec() }
+                            RequestKind::Write { call, key: op.key().expect("the scripts run no transactions").to_vec() }
                         }
                         Command::Announce(_)
                         | Command::SetLevel(_)
@@ -257,14 +257,16 @@ impl Script {
                             panic!("clients write")
                         }
                     },
-                    Request::Get { key } => What::Get(key.to_vec()),
-                    Request::GetStale { key } => What::GetStale(key.to_vec()),
-                    Request::Scan(scan) => What::Scan { from: scan.from.to_vec(), to: scan.to.map(<[u8]>::to_vec), stale: scan.stale },
-                    Request::ScanNext { scan } => What::ScanNext(scan),
-                    Request::Watch(watch) => What::Watch { since: watch.since, wait_ms: watch.wait_ms },
-                    Request::Status => What::Status,
-                    Request::PinLevel { .. } => What::PinLevel,
-                    Request::Members => {
+                    wire::Request::Get { key } => RequestKind::Get(key.to_vec()),
+                    wire::Request::GetStale { key } => RequestKind::GetStale(key.to_vec()),
+                    wire::Request::Scan(scan) => {
+                        RequestKind::Scan { from: scan.from.to_vec(), to: scan.to.map(<[u8]>::to_vec), stale: scan.stale }
+                    }
+                    wire::Request::ScanNext { scan } => RequestKind::ScanNext(scan),
+                    wire::Request::Watch(watch) => RequestKind::Watch { since: watch.since, wait_ms: watch.wait_ms },
+                    wire::Request::Status => RequestKind::Status,
+                    wire::Request::PinLevel { .. } => RequestKind::PinLevel,
+                    wire::Request::Members => {
                         self.refreshing.push(connection);
                         continue;
                     }

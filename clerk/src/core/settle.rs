@@ -1,17 +1,17 @@
 //! Decides the outcome of calls: what a reply or its absence means.
 
-use wire::{BusyReason, RejectedReason, Reply, Request, WriteOutcome};
+use wire::{BusyReason, RejectedReason, Reply, WriteOutcome};
 
 use super::call::{Attempt, AttemptKind, Call, Phase};
 use super::refresh::MEMBERS_REQUEST;
 use super::servers::ServerId;
 use super::sessions::CallSlot;
 use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
-use crate::ask::Ask;
 use crate::error::ClerkError;
 use crate::lists::Listed;
 use crate::reason::Reason;
-use crate::token::{Purpose, Token};
+use crate::request::Request;
+use crate::resume_token::{Purpose, ResumeToken};
 
 impl Core {
     pub(super) fn replied(&mut self, id: ServerId, request: RequestId, reply: Reply) {
@@ -27,61 +27,63 @@ impl Core {
         if attempt.kind == AttemptKind::News {
             return self.news_came(number, request, id, reply);
         }
-        match (&call.ask, reply) {
-            (Ask::Get { .. }, Reply::Value { value, position }) => {
+        match (&call.request, reply) {
+            (Request::Get { .. }, Reply::Value { value, position }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Value { value, position }));
             }
-            (Ask::GetStale { .. }, Reply::StaleValue { value, position, age_ms }) => {
+            (Request::GetStale { .. }, Reply::StaleValue { value, position, age_ms }) => {
                 self.finish(number, Ok(Answer::StaleValue { value, position, age_ms }));
             }
-            (Ask::Scan(_) | Ask::ScanNext { .. } | Ask::GetMany { .. }, Reply::Page(page)) => {
+            (Request::Scan(_) | Request::ScanNext { .. } | Request::GetMany { .. }, Reply::Page(page)) => {
                 self.sessions.learn(page.position);
                 let connection = self.servers.get(id).link.connection().filter(|_| !page.last);
                 let next = connection.map(|connection| Cursor { connection, scan: page.scan });
                 self.finish(number, Ok(Answer::Page { page, next }));
             }
-            (Ask::Backup { cursor }, Reply::Backup(part)) => {
+            (Request::Backup { cursor }, Reply::Backup(part)) => {
                 let connection = self.servers.get(id).link.connection().filter(|_| !part.last);
                 let next = connection.map(|connection| Cursor { connection, scan: cursor.map_or(0, |cursor| cursor.scan) + 1 });
                 self.finish(number, Ok(Answer::Backup { part, next }));
             }
-            (Ask::Scan(_) | Ask::ScanNext { .. } | Ask::Backup { .. }, Reply::ScanLost) => {
+            (Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. }, Reply::ScanLost) => {
                 self.go_on(number, request, id, Reason::ScanLost)
             }
-            (Ask::Watch { .. }, Reply::Changes { position, changes }) => {
+            (Request::Watch { .. }, Reply::Changes { position, changes }) => {
                 self.sessions.learn(position);
                 self.servers.watched = Some(id);
                 self.finish(number, Ok(Answer::Changes { position, changes }));
             }
-            (Ask::Watch { .. }, Reply::PositionGone { oldest }) => self.go_on(number, request, id, Reason::PositionGone(oldest)),
-            (Ask::WaitLock { .. }, Reply::Claim { position, state }) => {
+            (Request::Watch { .. }, Reply::PositionGone { oldest }) => self.go_on(number, request, id, Reason::PositionGone(oldest)),
+            (Request::WaitLock { .. }, Reply::Claim { position, state }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Claim(state)));
             }
-            (Ask::Locks { .. }, Reply::Locks { position, last, claims, holders, time_ms }) => {
+            (Request::Locks { .. }, Reply::Locks { position, last, claims, holders, time_ms }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Locks { claims: Listed::all(claims, holders, time_ms), last }));
             }
             // Other nodes may have room for another watch, or be newer.
-            (Ask::Watch { .. } | Ask::WaitLock { .. }, Reply::Busy { reason }) => self.go_on(number, request, id, Reason::Busy(reason)),
-            (Ask::Watch { .. } | Ask::WaitLock { .. }, Reply::Rejected { reason: RejectedReason::Version }) => {
+            (Request::Watch { .. } | Request::WaitLock { .. }, Reply::Busy { reason }) => {
+                self.go_on(number, request, id, Reason::Busy(reason))
+            }
+            (Request::Watch { .. } | Request::WaitLock { .. }, Reply::Rejected { reason: RejectedReason::Version }) => {
                 self.go_on(number, request, id, Reason::NotReady("its version does not know this request: upgrade it".into()));
             }
-            (Ask::Leases { .. }, Reply::Leases { position, last, leases, holders, time_ms }) => {
+            (Request::Leases { .. }, Reply::Leases { position, last, leases, holders, time_ms }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Leases { leases: Listed::all(leases, holders, time_ms), last }));
             }
-            (Ask::WhoAmI, Reply::Caller { user, enforced }) => self.finish(number, Ok(Answer::Caller { user, enforced })),
-            (Ask::Users, Reply::Users { position, users }) => {
+            (Request::WhoAmI, Reply::Caller { user, enforced }) => self.finish(number, Ok(Answer::Caller { user, enforced })),
+            (Request::Users, Reply::Users { position, users }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Users(users)));
             }
-            (Ask::Status { .. }, Reply::Status(status)) => self.finish(number, Ok(Answer::Status(status))),
-            (Ask::ChangeMembers(_) | Ask::PinLevel { .. }, Reply::Changed { position }) => {
+            (Request::Status { .. }, Reply::Status(status)) => self.finish(number, Ok(Answer::Status(status))),
+            (Request::ChangeMembers(_) | Request::PinLevel { .. }, Reply::Changed { position }) => {
                 self.finish(number, Ok(Answer::Changed { position }))
             }
-            (Ask::TransferLeader { .. }, Reply::Transferred { leader }) => {
+            (Request::TransferLeader { .. }, Reply::Transferred { leader }) => {
                 self.servers.leader = None;
                 self.finish(number, Ok(Answer::Transferred { leader }));
             }
@@ -89,7 +91,7 @@ impl Core {
                 self.drop_server(id, Reason::OldToken);
             }
             // An operator's change that was made by an earlier attempt counts as a success, not as a refusal. A denial says nothing about it.
-            (ask, Reply::Refused { message, denied }) => match call.maybe() && (denied || matches!(ask, Ask::Write(_))) {
+            (request, Reply::Refused { message, denied }) => match call.maybe() && (denied || matches!(request, Request::Write(_))) {
                 false if denied => self.finish(number, Err(ClerkError::Denied { message })),
                 false => self.finish(number, Err(ClerkError::Declined { message })),
                 true => {
@@ -98,7 +100,7 @@ impl Core {
                     self.finish_unknown(number, resume);
                 }
             },
-            (Ask::Write(_), Reply::Written(written)) => {
+            (Request::Write(_), Reply::Written(written)) => {
                 self.sessions.learn(written.position);
                 self.servers.leader.get_or_insert(id); // it leads, or forwards to the leader
                 let outcome = match written.outcome {
@@ -120,7 +122,7 @@ impl Core {
                 self.go_on(number, request, id, Reason::NotLeader(name));
             }
             (_, Reply::LeadershipLost) => {
-                call.lost |= call.ask.is_write();
+                call.lost |= call.request.is_write();
                 self.no_longer_leads(id);
                 self.go_on(number, request, id, Reason::LeadershipLost);
             }
@@ -138,7 +140,7 @@ impl Core {
                     self.pause(number); // then ask the same server again: others would only name it
                 }
             }
-            (Ask::Write(_), Reply::SessionExpired) => {
+            (Request::Write(_), Reply::SessionExpired) => {
                 call.reasons.insert(id, Reason::SessionExpired);
                 if call.maybe() {
                     // An earlier attempt may have taken effect before the session was forgotten. That can no longer be found out.
@@ -172,7 +174,7 @@ impl Core {
         // A node that has not reported the position as gone may still have the changes.
         let is_gone = |id| matches!(call.reasons.get(&id), Some(Reason::PositionGone(_)));
         let all_gone = self.servers.candidates().all(is_gone) || self.servers.all_members(is_gone);
-        if all_gone || all(Reason::is_refusal) || call.ask.is_bound() {
+        if all_gone || all(Reason::is_refusal) || call.request.is_bound() {
             self.time_out(number);
         } else {
             self.pause(number);
@@ -197,7 +199,9 @@ impl Core {
             }
             Some(other) => unreachable!("{other} is no refusal"),
             None if let Some(oldest) = call.oldest_kept() => Err(ClerkError::PositionGone { oldest }),
-            None if matches!(call.ask, Ask::ScanNext { .. } | Ask::Backup { cursor: Some(_) }) => Err(ClerkError::ScanLost { endpoints }),
+            None if matches!(call.request, Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }) => {
+                Err(ClerkError::ScanLost { endpoints })
+            }
             None if call.maybe() => Err(ClerkError::Unknown { resume: self.token(number), endpoints }),
             None => Err(ClerkError::NotDone { endpoints }),
         };
@@ -219,13 +223,13 @@ impl Core {
             }
         }
         // Also after a write that never had a number: it may have been woken in the place of another.
-        if call.ask.is_write() {
+        if call.request.is_write() {
             self.dequeue();
         }
         self.actions.push(Action::Finished { call: number, outcome });
     }
 
-    fn finish_unknown(&mut self, number: CallNumber, resume: Option<Box<Token>>) {
+    fn finish_unknown(&mut self, number: CallNumber, resume: Option<Box<ResumeToken>>) {
         let Some(call) = self.calls.get(&number) else { return };
         let endpoints = self.tried_by(call);
         self.finish(number, Err(ClerkError::Unknown { resume, endpoints }));
@@ -263,7 +267,7 @@ impl Core {
         call.sweeps += 1;
         let until_us = self.now_us + self.random.u64(pause_us / 2..=pause_us); // random, so that clients do not retry together
         // Do not send a write again shortly before its deadline: without a reply in time its outcome would become unknown.
-        let is_too_late = call.ask.is_write() && !call.maybe() && call.deadline_us < until_us + pause_us;
+        let is_too_late = call.request.is_write() && !call.maybe() && call.deadline_us < until_us + pause_us;
         call.phase = Phase::Pausing { until_us: if is_too_late { call.deadline_us } else { until_us } };
         self.timers.set(number, call, &self.timeouts);
     }
@@ -280,7 +284,7 @@ impl Core {
         let request = RequestId(self.next_request);
         self.next_request += 1;
         let mut bytes = Vec::new();
-        wire::encode_request(request.0, &Request::Status, &mut bytes);
+        wire::encode_request(request.0, &wire::Request::Status, &mut bytes);
         self.requests.insert(request, number);
         call.attempts.insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::News });
         call.phase = Phase::Waiting { request, server: id, since_us: self.now_us };
@@ -302,12 +306,12 @@ impl Core {
         }
     }
 
-    fn token(&self, number: CallNumber) -> Option<Box<Token>> {
+    fn token(&self, number: CallNumber) -> Option<Box<ResumeToken>> {
         let call = self.calls.get(&number)?;
-        let (op_digest, slot, cluster_id) = (Token::digest_of(&call.ask)?, call.slot?, self.cluster_id?);
+        let (op_digest, slot, cluster_id) = (ResumeToken::digest_of(&call.request)?, call.slot?, self.cluster_id?);
         let CallSlot { session, birth_index, seq } = slot;
         let purpose = call.resumed.unwrap_or(Purpose::Write);
-        Some(Box::new(Token { purpose, cluster_id, origin: self.origin, session, birth_index, seq, op_digest }))
+        Some(Box::new(ResumeToken { purpose, cluster_id, origin: self.origin, session, birth_index, seq, op_digest }))
     }
 }
 

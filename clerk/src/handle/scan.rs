@@ -9,11 +9,11 @@ use raft::Index;
 use wire::{Item, Page};
 
 use crate::answer::Cursor;
-use crate::ask::{Ask, Range};
 use crate::error::ClerkError;
 use crate::handle::blocking::block_on;
 use crate::handle::worker::Pending;
 use crate::handle::{AsyncClerk, Clerk};
+use crate::request::{Range, Request};
 
 /// Iterates over keys and values in byte order, all as of one point in time.
 ///
@@ -44,12 +44,12 @@ impl Clerk {
 impl AsyncClerk {
     /// See [`Clerk::scan`].
     pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
-        let (Page { position, age_ms, items, .. }, cursor) = self.call(Ask::Scan(range)).await?.page();
+        let (Page { position, age_ms, items, .. }, cursor) = self.call(Request::Scan(range)).await?.page();
         Ok(AsyncScan { clerk: self.clone(), position, age_ms, items: items.into(), next: self.prefetch(cursor) })
     }
 
     fn prefetch(&self, cursor: Option<Cursor>) -> Option<Pending> {
-        cursor.map(|cursor| self.call(Ask::ScanNext { cursor }))
+        cursor.map(|cursor| self.call(Request::ScanNext { cursor }))
     }
 }
 

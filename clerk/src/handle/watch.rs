@@ -8,13 +8,13 @@ use std::time::Duration;
 use raft::Index;
 use wire::{Change, Item, Page};
 
-use crate::ask::{Ask, Range};
 use crate::backoff::Backoff;
 use crate::core::{Answer, Cursor};
 use crate::error::ClerkError;
 use crate::handle::blocking::{block_on, block_within};
 use crate::handle::worker::Pending;
 use crate::handle::{AsyncClerk, Clerk};
+use crate::request::{Range, Request};
 
 /// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
 const IDLE_MS: u32 = 5_000;
@@ -63,17 +63,17 @@ pub enum Update {
 
 /// A watch without I/O: which call comes next, and what its answer means. [`Watch`] and the simulator carry out the calls.
 #[derive(Clone, Debug)]
-pub struct Follow {
+pub struct WatchState {
     options: WatchOptions,
     position: Option<Index>,
     /// More pages of the state follow.
     next_page: Option<Cursor>,
 }
 
-impl Follow {
+impl WatchState {
     /// Begins where the options say.
-    pub fn new(options: WatchOptions) -> Follow {
-        Follow { position: options.since, options, next_page: None }
+    pub fn new(options: WatchOptions) -> WatchState {
+        WatchState { position: options.since, options, next_page: None }
     }
 
     /// See [`Watch::position`].
@@ -92,17 +92,17 @@ impl Follow {
     }
 
     /// The next call. Pass its answer to `take`.
-    pub fn ask(&self) -> Ask {
+    pub fn ask(&self) -> Request {
         let range = self.options.range.clone();
         match (self.next_page, self.position) {
-            (Some(cursor), _) => Ask::ScanNext { cursor },
-            (None, Some(since)) => Ask::Watch { range, since, wait_ms: IDLE_MS },
+            (Some(cursor), _) => Request::ScanNext { cursor },
+            (None, Some(since)) => Request::Watch { range, since, wait_ms: IDLE_MS },
             // Without the state, a scan of no keys returns the present position.
-            (None, None) => Ask::Scan(Range { limit: (!self.options.with_state).then_some(0), ..range }),
+            (None, None) => Request::Scan(Range { limit: (!self.options.with_state).then_some(0), ..range }),
         }
     }
 
-    /// The update in an answer, if any. After an error, too, `ask` continues after the last update.
+    /// The update in an answer, if any. After an error, too, `request` continues after the last update.
     pub fn take(&mut self, answer: Result<Answer, ClerkError>) -> Result<Option<Update>, ClerkError> {
         match answer {
             Ok(Answer::Page { page: Page { items, position, .. }, next }) => {
@@ -143,7 +143,7 @@ pub struct Watch(AsyncWatch);
 #[derive(Debug)]
 pub struct AsyncWatch {
     clerk: AsyncClerk,
-    follow: Follow,
+    follow: WatchState,
     call: Option<Pending>,
     pause: Option<Pending<()>>,
     backoff: Backoff,
@@ -159,7 +159,7 @@ impl Clerk {
 impl AsyncClerk {
     /// See [`Clerk::watch`].
     pub fn watch(&self, options: WatchOptions) -> AsyncWatch {
-        AsyncWatch { clerk: self.clone(), follow: Follow::new(options), call: None, pause: None, backoff: Backoff::default() }
+        AsyncWatch { clerk: self.clone(), follow: WatchState::new(options), call: None, pause: None, backoff: Backoff::default() }
     }
 }
 
@@ -212,7 +212,7 @@ impl AsyncWatch {
                 let _ = ready!(Pin::new(pause).poll(context)); // the call fails, too
                 self.pause = None;
             }
-            let call = self.call.get_or_insert_with(|| self.clerk.submit(self.follow.ask(), Follow::timeout(self.clerk.timeout)));
+            let call = self.call.get_or_insert_with(|| self.clerk.submit(self.follow.ask(), WatchState::timeout(self.clerk.timeout)));
             let taken = self.follow.take(ready!(Pin::new(call).poll(context)));
             self.call = None;
             self.pause = Some(self.backoff.after(&taken)).filter(|pause| !pause.is_zero()).map(|pause| self.clerk.sleep(pause));

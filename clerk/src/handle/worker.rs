@@ -20,13 +20,13 @@ use raft::Index;
 
 use self::lanes::{Kind, Lanes, Outcome};
 use crate::answer::Answer;
-use crate::ask::Ask;
 use crate::driver::Driver;
 use crate::error::{ClerkError, effective, local};
 use crate::handle::blocking::block_on;
 use crate::keep_alive::{KeepAlive, SLEEP_MAX, Step, since_boot};
 use crate::options::Options;
-use crate::token::Token;
+use crate::request::Request;
+use crate::resume_token::ResumeToken;
 
 /// How long the last clone of a clerk waits for the release of dropped guards.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -56,8 +56,8 @@ impl<T> Future for Pending<T> {
 
 pub(crate) enum Order {
     Call {
-        ask: Ask,
-        resumed: Option<Token>,
+        request: Request,
+        resumed: Option<ResumeToken>,
         timeout: Duration,
         reply: Reply<Answer>,
     },
@@ -85,14 +85,14 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug)]
 pub(crate) struct Worker {
     orders: mpsc::Sender<Order>,
-    bell: Arc<Bell>,
+    bell: Arc<Notifier>,
     thread: Option<JoinHandle<()>>,
     next_id: AtomicU64,
 }
 
 /// Wakes the thread, with one system call for many orders.
 #[derive(Debug)]
-struct Bell {
+struct Notifier {
     event: EventFd,
     has_rung: AtomicBool,
 }
@@ -103,7 +103,7 @@ impl Worker {
         let event = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
             .map_err(|error| local("making an eventfd")(error.into()))?;
         lanes.transport.watch(event.as_raw_fd()).map_err(local("watching a descriptor"))?;
-        let (bell, (orders, received)) = (Arc::new(Bell { event, has_rung: AtomicBool::new(false) }), mpsc::channel());
+        let (bell, (orders, received)) = (Arc::new(Notifier { event, has_rung: AtomicBool::new(false) }), mpsc::channel());
         let state = State { lanes, guards: BTreeMap::new(), due: BTreeSet::new(), sleepers: BTreeMap::new(), closes: None };
         let heard = bell.clone();
         let thread = thread::Builder::new().name("clerk".into()).spawn(move || state.run(&received, &heard));
@@ -159,7 +159,7 @@ struct Guarded {
 }
 
 impl State {
-    fn run(mut self, orders: &mpsc::Receiver<Order>, bell: &Bell) {
+    fn run(mut self, orders: &mpsc::Receiver<Order>, bell: &Notifier) {
         loop {
             bell.has_rung.swap(false, Ordering::SeqCst); // every write of the eventfd is a new event, so it is never read
             orders.try_iter().for_each(|order| self.take(order));
@@ -190,10 +190,12 @@ impl State {
 
     fn take(&mut self, order: Order) {
         match order {
-            Order::Call { ask, resumed: Some(token), reply, .. } if !token.is_of(&ask) => {
+            Order::Call { request, resumed: Some(token), reply, .. } if !token.is_of(&request) => {
                 drop(reply.send(Err(ClerkError::Declined { message: "the token was made for another write".into() })));
             }
-            Order::Call { ask, resumed, timeout, reply } => self.lanes.submit(Kind::Plain, ask, resumed, timeout, Caller::User(reply)),
+            Order::Call { request, resumed, timeout, reply } => {
+                self.lanes.submit(Kind::Plain, request, resumed, timeout, Caller::User(reply))
+            }
             Order::Sleep(time, reply) => self.sleepers.entry(since_boot() + time).or_default().push(reply),
             Order::Acquire { id, kept, wait, reply } => {
                 let acquiring = Some((since_boot().saturating_add(wait), reply));
@@ -229,7 +231,7 @@ impl State {
         if let Some(reply) = guard.released.take() {
             self.guards.remove(&id);
             return match kept.release(timeout) {
-                Some((ask, timeout)) => self.lanes.submit(Kind::Upkeep, ask, None, timeout, Caller::Release(reply)),
+                Some((request, timeout)) => self.lanes.submit(Kind::Upkeep, request, None, timeout, Caller::Release(reply)),
                 None => drop(reply.send(Ok(()))),
             };
         }
@@ -242,9 +244,9 @@ impl State {
         }
         match kept.next(now, timeout, wait) {
             Step::Sleep(time) => drop(self.due.insert((now + time, id))),
-            Step::Call(ask, timeout) => {
+            Step::Call(request, timeout) => {
                 guard.lacks_token = kept.is_acquiring();
-                self.lanes.submit(Kind::Upkeep, ask, None, timeout, Caller::Guard(id));
+                self.lanes.submit(Kind::Upkeep, request, None, timeout, Caller::Guard(id));
             }
         }
         let (acquired, token) = (guard.acquiring.take_if(|_| kept.is_held()), kept.token());

@@ -137,7 +137,7 @@ fn write_atomically(disk: &mut dyn Disk, path: &str, bytes: &[u8]) -> io::Result
 impl Identity {
     fn encode(&self, version: u32) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.write(version, &mut bytes).expect("memory takes all bytes");
+        self.write(version, &mut bytes).expect("writing to a Vec cannot fail");
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         assert!(bytes.len() <= IDENTITY_LEN_MAX, "an identity of {} bytes", bytes.len());
@@ -233,7 +233,7 @@ mod tests {
              00 00 00 00 00 00 00 02 00 6e 32 07 00 68 32 3a \
              37 32 31 37 4c 89 da 1f");
         assert_eq!(identity().encode(FORMAT_VERSION), bytes);
-        assert_eq!(Identity::decode(&bytes).expect("the literal is whole"), identity());
+        assert_eq!(Identity::decode(&bytes).expect("a valid literal"), identity());
     }
 
     #[test]
@@ -252,7 +252,7 @@ mod tests {
         assert!(read_identity(&mut disk).expect("no file is no error").is_none());
         write_identity(&mut disk, &identity()).expect("the disk is healthy");
         disk.crash_losing_all();
-        assert_eq!(read_identity(&mut disk).expect("it is whole"), Some(identity()));
+        assert_eq!(read_identity(&mut disk).expect("undamaged data"), Some(identity()));
         assert_eq!(disk.files(), [IDENTITY]);
     }
 

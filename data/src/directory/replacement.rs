@@ -181,7 +181,7 @@ impl Disk for NewFiles<'_> {
 
 #[cfg(test)]
 mod tests {
-    use raft::{ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Index, NodeId, Save, SaveToken, Term};
+    use raft::{ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Index, NodeId, Save, SaveId, Term};
 
     use super::*;
     use crate::directory::identity::read_identity;
@@ -201,7 +201,7 @@ mod tests {
         let mut disk = FakeDisk::new();
         let entry = EntryHeader { term: Term(0), time_ms: 0, payload_len: 0, kind: EntryKind::NoOp }.encode();
         crate::init(&mut disk, &identity(1), &entry).expect("nothing fails");
-        drop(Store::open(disk.clone(), &identity(1), Options::default()).expect("it is whole"));
+        drop(Store::open(disk.clone(), &identity(1), Options::default()).expect("undamaged data"));
         disk
     }
 
@@ -219,7 +219,7 @@ mod tests {
         let opened = Store::open(disk.clone(), &found, Options::default());
         let (mut store, recovered) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
         let mut content = Vec::new();
-        store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("it is whole");
+        store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("undamaged data");
         if found == identity(1) {
             assert_eq!((recovered.entries.len(), content.len()), (1, 0), "{what}");
         } else {
@@ -299,11 +299,11 @@ mod tests {
     #[test]
     fn a_log_without_an_identity_is_not_replaced() {
         let mut disk = old_disk();
-        let (mut store, recovered) = Store::open(disk.clone(), &identity(1), Options::default()).expect("it is whole");
+        let (mut store, recovered) = Store::open(disk.clone(), &identity(1), Options::default()).expect("undamaged data");
         let hard_state = HardState { term: Term(1), ..recovered.hard_state };
-        store.save(&Save { token: SaveToken(1), hard_state, commit_index: Index(1), entries: vec![] }).expect("nothing fails");
+        store.save(&Save { id: SaveId(1), hard_state, commit_index: Index(1), entries: vec![] }).expect("nothing fails");
         drop(store);
-        disk.remove(IDENTITY).expect("it is there");
+        disk.remove(IDENTITY).expect("it exists");
         let files = disk.files();
         assert!(matches!(replace_all(&mut disk), Err(InitError::LogWithoutIdentity { .. })));
         assert_eq!(disk.files(), files);

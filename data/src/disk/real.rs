@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     fn mode(path: &Path) -> u32 {
-        fs::metadata(path).expect("it is there").permissions().mode() & 0o777
+        fs::metadata(path).expect("it exists").permissions().mode() & 0o777
     }
 
     #[test]
@@ -323,7 +323,7 @@ mod tests {
             for path in &open {
                 fs::set_permissions(path, Permissions::from_mode(0o755)).expect("it is ours");
             }
-            let disk = RealDisk::open(&dir).expect("it is there");
+            let disk = RealDisk::open(&dir).expect("it exists");
             assert!(disk.restrict().expect("all is ours"));
             assert!(!disk.restrict().expect("all is ours"), "once is enough");
             let kept = if others { 0o755 } else { 0o700 };

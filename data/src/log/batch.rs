@@ -422,7 +422,7 @@ mod tests {
              03 00 00 00 01 00 00 00 61 62 63 00 00 00 00 00");
         let (fields, entry) = one_entry();
         assert_eq!(batch(&fields, &[&entry]), bytes);
-        let header = decoded(&bytes).expect("the literal is whole");
+        let header = decoded(&bytes).expect("a valid literal");
         assert_eq!((header.body_len, header.entry_count, header.batch_len()), (32, 1, 96));
         assert_eq!((header.first_index, header.last_entry_term), (fields.first_index, fields.last_entry_term));
         assert_eq!((header.hard_state, header.commit_index), (fields.hard_state, fields.commit_index));
@@ -536,7 +536,7 @@ mod tests {
     fn a_body_that_contradicts_its_header_is_refused() {
         let (fields, entry) = one_entry();
         let whole = batch(&fields, &[&entry, &entry]);
-        let header = decoded(&whole).expect("it is whole");
+        let header = decoded(&whole).expect("undamaged data");
         let body = &whole[64..];
         assert_eq!(entries(&header, body).map(|entries| entries.len()), Ok(2));
         let other_count = |entry_count| BatchHeader { entry_count, ..header };

@@ -1,6 +1,6 @@
 use data::fake::FakeDisk;
 use data::{Identity, OpenError, Options, SaveStatus, Store, StoreError, cluster_id, init};
-use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveToken, Term};
+use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveId, Term};
 
 /// Where the log of a new directory begins.
 pub(crate) const FIRST_SEGMENT: &str = "log/0000000000000001.seg";
@@ -111,7 +111,7 @@ pub(crate) fn save(
         metas.push(EntryHeader::decode(entry).expect("tests encode whole entries").meta(Index(index)));
         store.stage(Index(index), &[&entry[..]]);
     }
-    store.save(&Save { token: SaveToken(1), hard_state, commit_index: Index(commit_index), entries: metas })
+    store.save(&Save { id: SaveId(1), hard_state, commit_index: Index(commit_index), entries: metas })
 }
 
 /// A log and its model, side by side.

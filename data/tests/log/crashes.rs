@@ -350,7 +350,7 @@ fn the_fake_disk_counts_what_is_lost_in_crashes() {
     disk.crash_losing_all();
     assert_eq!(disk.lost_sectors(), 0, "all was synced");
     let rewrite = |disk: &mut FakeDisk| {
-        let file = disk.open("file").expect("it is there");
+        let file = disk.open("file").expect("it exists");
         // The first sector as it was, the second and the third not.
         file.write_at(0, &[1; 512]).and_then(|()| file.write_at(600, &[2; 600])).expect("it is healthy");
     };
@@ -360,7 +360,7 @@ fn the_fake_disk_counts_what_is_lost_in_crashes() {
     disk.crash_losing_all();
     assert_eq!(disk.lost_sectors(), 2);
     rewrite(&mut disk);
-    let file = disk.open("file").expect("it is there");
+    let file = disk.open("file").expect("it exists");
     disk.fail_sync_after(0);
     file.sync().expect_err("as it was told");
     disk.crash_losing_all();

@@ -52,7 +52,7 @@ fn flip_everything(disk: &FakeDisk, pattern: u8, stride: usize) {
     let all = batches(disk);
     let (last_segment, last_offset, _) = all.last().expect("a log is never without a batch").clone();
     for segment in segments_in_use(disk) {
-        let len = if segment == last_segment { last_offset } else { disk.content(&segment).expect("it is there").len() as u64 };
+        let len = if segment == last_segment { last_offset } else { disk.content(&segment).expect("it exists").len() as u64 };
         let stride = if segment == FIRST_SEGMENT { stride } else { 1 };
         for at in effort::sample((0..len).step_by(stride)) {
             disk.flip(&segment, at, pattern);
@@ -127,10 +127,10 @@ fn any_damage_to_a_log_with_a_snapshot_is_refused_or_looks_like_a_torn_write() {
     for installed in [false, true] {
         let log = compacted_log(installed);
         let files: Vec<String> = log.disk.files().into_iter().filter(|path| path != "identity").collect();
-        let (_, whole) = Store::open(log.disk.fork(), &identity(), SMALL).expect("it is whole");
+        let (_, whole) = Store::open(log.disk.fork(), &identity(), SMALL).expect("undamaged data");
         let (segment, offset, len) = log.last_batch();
         let seal = usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
-        let sealed = log.disk.content(&segment).expect("it is there")[seal.clone()].to_vec();
+        let sealed = log.disk.content(&segment).expect("it exists")[seal.clone()].to_vec();
         let (mut opened, mut refused) = (0, 0);
         for round in 0..1500 {
             let disk = log.disk.fork();
@@ -213,7 +213,7 @@ fn a_zeroed_sealed_batch_is_detected() {
     log.append(&[1; 300]);
     let (segment, offset, len) = log.last_batch();
     log.store.seal().expect("the disk is healthy");
-    let mut bytes = log.disk.content(&segment).expect("it is there");
+    let mut bytes = log.disk.content(&segment).expect("it exists");
     let range = usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
     bytes[range].fill(0);
     log.disk.set_content(&segment, &bytes);
@@ -261,7 +261,7 @@ fn any_missing_segment_is_named() {
 fn a_truncated_segment_or_one_with_trailing_data_is_refused() {
     let log = long_log();
     for segment in segments_in_use(&log.disk) {
-        let whole = log.disk.content(&segment).expect("it is there");
+        let whole = log.disk.content(&segment).expect("it exists");
         for len in [whole.len() - 1, whole.len() - 512, 4096.min(whole.len() - 8), 64, 63, 1, 0] {
             let disk = log.disk.fork();
             disk.set_content(&segment, &whole[..len]);
@@ -283,7 +283,7 @@ fn trailing_zeros_after_a_segment_are_harmless() {
     let spare = SegmentName(in_use.len() as u64 + 1).to_string();
     for segment in in_use.into_iter().chain([spare]) {
         let disk = log.disk.fork();
-        let whole = disk.content(&segment).expect("it is there");
+        let whole = disk.content(&segment).expect("it exists");
         disk.set_content(&segment, &[&whole[..], &[0; 4096]].concat());
         inspect(&mut disk.clone(), &mut |record| assert!(!matches!(record, Record::Bad { .. }), "{segment}: {record:?}")).expect("a disk");
         let (mut store, mut content) = open(&disk).expect("nothing is missing");
@@ -303,7 +303,7 @@ fn swapped_segment_files_are_refused() {
     let log = long_log();
     let in_use = segments_in_use(&log.disk);
     let (second, third) = (&in_use[1], &in_use[2]);
-    let content = |path: &str| log.disk.content(path).expect("it is there");
+    let content = |path: &str| log.disk.content(path).expect("it exists");
     let (second_bytes, third_bytes) = (content(second), content(third));
     log.disk.set_content(second, &third_bytes);
     log.disk.set_content(third, &second_bytes);
@@ -331,10 +331,10 @@ fn a_batch_copied_elsewhere_is_never_accepted() {
     let end = usize::try_from(last_offset + last_len).expect("short");
     for (segment, offset, len) in &all {
         let from = usize::try_from(*offset).expect("short");
-        let batch = log.disk.content(segment).expect("it is there")[from..][..usize::try_from(*len).expect("short")].to_vec();
+        let batch = log.disk.content(segment).expect("it exists")[from..][..usize::try_from(*len).expect("short")].to_vec();
         // Behind the last batch, where the next one would stand: another segment, or another offset.
         let disk = log.disk.fork();
-        let mut bytes = disk.content(&last_segment).expect("it is there");
+        let mut bytes = disk.content(&last_segment).expect("it exists");
         if bytes.len() < end + batch.len() {
             continue;
         }
@@ -352,8 +352,8 @@ fn parts_of_another_nodes_log_are_never_accepted() {
     other.cluster_id = raft::ClusterId(7);
     let mut disk = FakeDisk::new();
     data::init(&mut disk, &other, &crate::common::first_entry()).expect("a new disk is healthy");
-    let ours = log.disk.content(FIRST_SEGMENT).expect("it is there");
-    let mut theirs = disk.content(FIRST_SEGMENT).expect("it is there");
+    let ours = log.disk.content(FIRST_SEGMENT).expect("it exists");
+    let mut theirs = disk.content(FIRST_SEGMENT).expect("it exists");
     let (_, second, _) = batches(&log.disk)[1].clone();
     let second = usize::try_from(second).expect("short");
     theirs[second..].copy_from_slice(&ours[second..]);
@@ -370,12 +370,12 @@ fn random_bytes_are_refused_or_truncated_without_a_panic() {
     let (mut opened, mut damaged) = (0, 0);
     let (last_segment, offset, len) = log.last_batch();
     let last_range = usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
-    let last_batch = log.disk.content(&last_segment).expect("it is there")[last_range.clone()].to_vec();
+    let last_batch = log.disk.content(&last_segment).expect("it exists")[last_range.clone()].to_vec();
     for round in 0..1500 {
         let mut disk = log.disk.fork();
         for _ in 0..rng.usize(1..4) {
             let segment = &in_use[rng.usize(..in_use.len())];
-            let mut bytes = disk.content(segment).expect("it is there");
+            let mut bytes = disk.content(segment).expect("it exists");
             let at = rng.usize(..bytes.len());
             let len = rng.usize(1..=(bytes.len() - at).min(5000));
             match rng.u8(..4) {
@@ -398,7 +398,7 @@ fn random_bytes_are_refused_or_truncated_without_a_panic() {
                 opened += 1;
                 // Only what reaches to the end of the log can pass for a torn write.
                 assert!(log.history.contains(&content), "round {round}: a log that never was");
-                let last = disk.content(&last_segment).expect("it is there")[last_range.clone()] == last_batch;
+                let last = disk.content(&last_segment).expect("it exists")[last_range.clone()] == last_batch;
                 assert!(!last || content == log.content, "round {round}: batches dropped from before the last");
             }
             Err(error) => panic!("round {round}: {error}"),
@@ -412,7 +412,7 @@ fn a_used_segment_zeroed_after_its_header_is_detected_if_another_file_shows_its_
     let log = long_log();
     let in_use = segments_in_use(&log.disk);
     let zeroed = |path: &str| {
-        let mut bytes = log.disk.content(path).expect("it is there");
+        let mut bytes = log.disk.content(path).expect("it exists");
         bytes[64..].fill(0);
         bytes
     };
@@ -428,7 +428,7 @@ fn a_used_segment_zeroed_after_its_header_is_detected_if_another_file_shows_its_
     let disk = log.disk.fork();
     disk.set_content(&spare, &[0; 4096]);
     assert_eq!(refused(&disk), (last.clone(), 64, Damage::Empty), "the spare was worked on");
-    disk.set_content(&spare, &log.disk.content(last).expect("it is there"));
+    disk.set_content(&spare, &log.disk.content(last).expect("it exists"));
     disk.set_content(&SegmentName(in_use.len() as u64 + 2).to_string(), b"");
     assert_eq!(refused(&disk), (last.clone(), 64, Damage::Empty), "the spare was complete");
 }
@@ -521,7 +521,7 @@ fn inspect_names_missing_files_and_an_unreadable_identity() {
         _ => {}
     })
     .expect("the directory can be listed");
-    let len = log.disk.content("identity").expect("it is there").len() - 4;
+    let len = log.disk.content("identity").expect("it exists").len() - 4;
     assert_eq!(identities, [Some(format!("identity: bad checksum at offset {len}"))]);
     assert_eq!(bad, ["log/0000000000000002.seg: the file is missing"]);
     assert!(10 < entries, "the log speaks for itself");

@@ -12,7 +12,7 @@ fn scribble(disk: &mut FakeDisk, rng: &mut Rng) {
         match rng.u8(..8) {
             0..4 => {
                 let bytes = vec![rng.u8(..3); rng.usize(1..1500)];
-                file.write_at(rng.u64(..2000), &bytes).expect("there is room");
+                file.write_at(rng.u64(..2000), &bytes).expect("enough space");
             }
             4 => file.sync().expect("nothing fails"),
             5 => disk.sync_dir("").expect("nothing fails"),
@@ -20,8 +20,8 @@ fn scribble(disk: &mut FakeDisk, rng: &mut Rng) {
                 disk.fail_sync_after(0);
                 file.sync().expect_err("it was told to fail");
             }
-            _ if rng.bool() => disk.rename(name, other).expect("it is there"),
-            _ => disk.remove(name).expect("it is there"),
+            _ if rng.bool() => disk.rename(name, other).expect("it exists"),
+            _ => disk.remove(name).expect("it exists"),
         }
     }
 }

@@ -16,7 +16,7 @@ fn t60_the_terms_of_all_entries_and_of_the_base_are_known() {
     let mut log = Log::new();
     log.save(vote(3, 1), 2, &[entry(3, b"")]);
     log.save(vote(5, 1), 3, &[entry(4, b""), entry(5, b"")]);
-    let (store, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("the log is whole");
+    let (store, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("an undamaged log");
     let terms: Vec<(u64, u64)> = recovered.entries.iter().map(|meta| (meta.index.0, meta.term.0)).collect();
     assert_eq!(terms, [(1, 0), (2, 3), (3, 4), (4, 5)]);
     assert_eq!(recovered.base, EntryId { index: Index(0), term: Term(0) });
@@ -53,14 +53,14 @@ fn t62_any_range_of_entries_is_read_back_exactly() {
     log.fill_segments(2);
     let last = log.content.last_index();
     for cache_bytes in [0, 3000, 1 << 20] {
-        let (mut store, _) = open_with(&log.disk, data::Options { cache_bytes, ..SMALL }).expect("the log is whole");
+        let (mut store, _) = open_with(&log.disk, data::Options { cache_bytes, ..SMALL }).expect("an undamaged log");
         // Some of the entries are in memory, the newest, and some only on the disk.
         let kept = store.read(Index(last), Index(last), &mut Vec::new());
         assert!(kept.is_ok());
         for first in 1..=last {
             for end in first..=last {
                 let mut bytes = Vec::new();
-                store.read(Index(first), Index(end), &mut bytes).expect("they are there");
+                store.read(Index(first), Index(end), &mut bytes).expect("they exist");
                 let range = crate::common::position(first)..=crate::common::position(end);
                 assert_eq!(bytes, log.content.entries[range].concat(), "{first} to {end} with {cache_bytes} bytes of cache");
             }
@@ -91,13 +91,13 @@ fn t63_an_append_replaces_everything_from_its_first_entry_on() {
         log.save(vote(6, 1), first, &new);
 
         let mut bytes = Vec::new();
-        log.store.read(Index(1), log.store.last_index(), &mut bytes).expect("they are there");
+        log.store.read(Index(1), log.store.last_index(), &mut bytes).expect("they exist");
         assert_eq!(bytes, log.content.entries.concat(), "{what}: while running");
         log.disk.crash_losing_all();
-        let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("the log is whole");
+        let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("an undamaged log");
         let found: Vec<u64> = recovered.entries.iter().skip(2).map(|meta| meta.term.0).collect();
         assert_eq!(found, expected, "{what}");
-        assert_eq!(open(&log.disk).expect("the log is whole").1, log.content, "{what}");
+        assert_eq!(open(&log.disk).expect("an undamaged log").1, log.content, "{what}");
     }
 }
 
@@ -111,7 +111,7 @@ fn t63_a_replaced_tail_stays_replaced_after_later_saves_and_crashes() {
     log.save(vote(3, 3), 3, &[]);
     assert_eq!(batches(&log.disk).len(), batches_before + 1);
     log.disk.crash_losing_all();
-    let (_, found) = open(&log.disk).expect("the log is whole");
+    let (_, found) = open(&log.disk).expect("an undamaged log");
     assert_eq!(found, log.content);
     assert_eq!(found.entries.len(), 2);
 }
@@ -138,7 +138,7 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
         segments = left;
         let (first, last) = (log.store.first_index(), log.store.last_index());
         let mut bytes = Vec::new();
-        log.store.read(first, last, &mut bytes).expect("they are there");
+        log.store.read(first, last, &mut bytes).expect("they exist");
         assert_eq!(bytes, log.content.entries[crate::common::position(first.0)..].concat(), "what is above {to}");
         let below = catch_unwind(AssertUnwindSafe(|| log.store.read(Index(first.0 - 1), last, &mut Vec::new()).is_ok()));
         assert!(below.is_err(), "what is at or below {to} is gone");
@@ -150,7 +150,7 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
     assert!(beyond.is_err(), "nothing goes that no snapshot holds");
 
     log.disk.crash_losing_all();
-    let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("it is whole");
+    let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!(recovered.hard_state, log.content.hard_state);
     assert_eq!(recovered.entries.last().map(|meta| meta.index), Some(Index(100)));
     assert!((57..=61).contains(&recovered.base.index.0), "whole segments go: {}", recovered.base);
@@ -170,18 +170,18 @@ fn t69_a_snapshot_file_is_built_sent_received_and_removed() {
         from.store.begin_snapshot(SnapshotMeta { last, time_ms: 5 }).expect("the disk is healthy");
         from.store.write_snapshot(&data).expect("the disk is healthy");
         assert_eq!((file_len(&from), from.store.snapshot()), (None, None), "not yet");
-        let built = from.store.finish_snapshot().expect("the disk is healthy").expect("there is room");
+        let built = from.store.finish_snapshot().expect("the disk is healthy").expect("enough space");
         assert_eq!((file_len(&from), from.store.snapshot()), (Some(built.len), Some(built)));
 
         let mut bytes = Vec::new();
         from.store.read_snapshot(last, 0, usize::MAX, &mut bytes).expect("the disk is healthy");
         let mut decoder = SnapshotDecoder::new(identity().cluster_id);
-        decoder.push(&bytes).expect("it is whole");
+        decoder.push(&bytes).expect("undamaged data");
         assert!(decoder.is_complete() && decoder.take_content() == data);
         to.store.begin_incoming(last).expect("the disk is healthy");
         to.store.write_incoming(&bytes).expect("the disk is healthy");
         assert_eq!((file_len(&to), to.store.snapshot()), (None, None), "received, and not yet saved");
-        let received = to.store.finish_incoming().expect("the disk is healthy").expect("there is room");
+        let received = to.store.finish_incoming().expect("the disk is healthy").expect("enough space");
         assert_eq!((received, file_len(&to)), (built, Some(built.len)));
         to.store.install(last, vote(1, 0)).expect("the disk is healthy");
         assert_eq!(loaded(&mut to.store), data);

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 
 use data::fake::{FakeDisk, FakeError};
 use data::{Disk, InitError, Options, RealDisk, SaveStatus, Store, StoreError, SyncStatus, init, read_identity};
-use raft::{EntryHeader, Index, Save, SaveToken};
+use raft::{EntryHeader, Index, Save, SaveId};
 
 use crate::common::{Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, save, segments_in_use, vote};
 
@@ -30,7 +30,7 @@ fn a_seal_is_due_once_after_every_save() {
     log.save(vote(2, 3), log.content.last_index() + 1, &[]);
     assert!(log.store.needs_seal(), "a vote is a promise like any other");
     log.store.seal().expect("the disk is healthy");
-    let (store, found) = open(&log.disk).expect("the log is whole");
+    let (store, found) = open(&log.disk).expect("an undamaged log");
     assert!(!store.needs_seal(), "a seal is known again after a restart");
     assert_eq!(found, log.content);
 }
@@ -41,12 +41,12 @@ fn staged_entries_are_readable_and_hide_the_ones_they_replace() {
     log.save(vote(1, 1), 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")]);
     log.store.stage(Index(3), &[&entry(2, b"B")]);
     assert_eq!(log.store.last_index(), Index(3));
-    assert_eq!(log.store.entry(Index(2)).expect("it is there"), entry(1, b"a"));
-    assert_eq!(log.store.entry(Index(3)).expect("it is there"), entry(2, b"B"));
+    assert_eq!(log.store.entry(Index(2)).expect("it exists"), entry(1, b"a"));
+    assert_eq!(log.store.entry(Index(3)).expect("it exists"), entry(2, b"B"));
     let log_bytes = log.store.log_bytes();
     assert_eq!(log_bytes, 16 + log.content.entries.concat().len() as u64, "what is only staged does not count yet");
     log.disk.crash_losing_all();
-    assert_eq!(open(&log.disk).expect("the log is whole").1, log.content, "and does not last");
+    assert_eq!(open(&log.disk).expect("an undamaged log").1, log.content, "and does not last");
 }
 
 #[test]
@@ -58,9 +58,9 @@ fn unsaved_entries_stay_in_memory_with_any_cache_size() {
         store.stage(Index(index), &[&entry[..]]);
     }
     let metas = (2..).zip(&entries).map(|(index, entry)| EntryHeader::decode(entry).expect("whole").meta(Index(index))).collect();
-    store.save(&Save { token: SaveToken(1), hard_state: vote(1, 1), commit_index: Index(1), entries: metas }).expect("it is healthy");
+    store.save(&Save { id: SaveId(1), hard_state: vote(1, 1), commit_index: Index(1), entries: metas }).expect("it is healthy");
     for (index, entry) in (2..).zip(&entries) {
-        assert_eq!(store.entry(Index(index)).expect("it is there"), entry, "from the disk now");
+        assert_eq!(store.entry(Index(index)).expect("it exists"), entry, "from the disk now");
     }
 }
 
@@ -73,7 +73,7 @@ fn evicted_entries_come_from_the_disk_and_unsaved_ones_are_not_evicted() {
     log.store.evict(next);
     assert!(matches!(log.store.entries(next, next), Ok(Cow::Borrowed(bytes)) if bytes == unsaved));
     assert!(matches!(log.store.entries(next.prev(), next), Ok(Cow::Owned(_))));
-    assert_eq!(log.store.entries(Index(1), next).expect("they are there"), [log.content.entries.concat(), unsaved].concat());
+    assert_eq!(log.store.entries(Index(1), next).expect("they exist"), [log.content.entries.concat(), unsaved].concat());
 }
 
 #[test]
@@ -81,10 +81,10 @@ fn a_replaced_entry_is_not_returned_from_the_read_ahead_buffer() {
     let disk = new_disk();
     let (mut store, _) = open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
     save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")]).expect("it is healthy");
-    assert_eq!(store.entry(Index(2)).expect("it is there"), entry(1, b"a"));
+    assert_eq!(store.entry(Index(2)).expect("it exists"), entry(1, b"a"));
     save(&mut store, vote(2, 1), 1, 3, &[entry(2, b"B"), entry(2, b"C")]).expect("it is healthy");
-    assert_eq!(store.entry(Index(3)).expect("it is there"), entry(2, b"B"));
-    assert_eq!(store.entry(Index(4)).expect("it is there"), entry(2, b"C"));
+    assert_eq!(store.entry(Index(3)).expect("it exists"), entry(2, b"B"));
+    assert_eq!(store.entry(Index(4)).expect("it exists"), entry(2, b"C"));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn an_entry_damaged_on_disk_is_not_returned_by_a_running_node() {
     let disk = new_disk();
     let (mut store, _) = open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
     save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"value")]).expect("it is healthy");
-    let (segment, offset, _) = batches(&disk).pop().expect("it is there");
+    let (segment, offset, _) = batches(&disk).pop().expect("it exists");
     disk.flip(&segment, offset + 64 + 24 + 2, 4);
     match store.read(Index(1), Index(2), &mut Vec::new()) {
         Err(StoreError::Corrupt { segment: found, offset: at, index: Index(2) }) => {
@@ -193,17 +193,17 @@ fn a_save_on_a_full_disk_waits_until_there_is_space() {
     assert_eq!(log.store.poll_saved().expect("it is healthy"), None);
     assert!(log.store.no_space() && !log.store.has_room_again() && !log.store.needs_seal());
     assert_eq!(log.store.entry(Index(index)).expect("it is staged"), entry);
-    assert_eq!(log.store.entry(Index(index - 1)).expect("it is there"), entry, "reads go on");
+    assert_eq!(log.store.entry(Index(index - 1)).expect("it exists"), entry, "reads go on");
 
     log.disk.set_space(None);
     prepare(&mut log.store);
     assert!(log.store.has_room_again());
-    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveToken(1)));
+    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveId(1)));
     assert!(!log.store.no_space() && !log.store.has_room_again());
     log.content = log.content.after(vote(1, 1), 1, index, &[entry]);
     log.append(b"and on");
     log.store.seal().expect("the disk is healthy");
-    assert_eq!(open(&log.disk).expect("the log is whole").1, log.content);
+    assert_eq!(open(&log.disk).expect("an undamaged log").1, log.content);
 }
 
 #[test]
@@ -225,13 +225,13 @@ fn entries_staged_while_a_save_waits_for_space_belong_to_the_next_save() {
     assert_eq!(log.store.entry(Index(index)).expect("it is staged"), other);
     log.disk.set_space(None);
     prepare(&mut log.store);
-    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveToken(1)));
+    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveId(1)));
     assert_eq!(log.store.entry(Index(index)).expect("it is staged"), other, "not saved yet");
     log.content = log.content.after(vote(1, 1), 1, index, &[waits]);
-    assert_eq!(open(&log.disk).expect("the log is whole").1, log.content);
+    assert_eq!(open(&log.disk).expect("an undamaged log").1, log.content);
     log.save(vote(2, 2), index, std::slice::from_ref(&other));
     assert_eq!(log.store.entry(Index(index)).expect("it is saved"), other);
-    assert_eq!(open(&log.disk).expect("the log is whole").1, log.content);
+    assert_eq!(open(&log.disk).expect("an undamaged log").1, log.content);
 }
 
 #[test]
@@ -245,10 +245,10 @@ fn a_batch_longer_than_the_next_segment_waits_for_space_like_any_other() {
     assert!(!log.store.has_room_again());
     log.disk.set_space(None);
     prepare(&mut log.store);
-    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveToken(1)));
+    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveId(1)));
     log.content = log.content.after(vote(1, 1), 1, 2, &[large]);
     log.append(b"and on");
-    assert_eq!(open(&log.disk).expect("the log is whole").1, log.content);
+    assert_eq!(open(&log.disk).expect("an undamaged log").1, log.content);
 }
 
 #[test]
@@ -270,11 +270,11 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
 fn a_pending_save_is_reported_once_its_sync_has_finished() {
     let mut log = Log::new();
     log.disk.hold_syncs(true);
-    let save = |token| Save { token: SaveToken(token), hard_state: vote(1, 1), commit_index: Index(1), entries: Vec::new() };
+    let save = |id| Save { id: SaveId(id), hard_state: vote(1, 1), commit_index: Index(1), entries: Vec::new() };
     assert_eq!(log.store.save(&save(7)).expect("it is healthy"), SaveStatus::Pending);
     assert_eq!(log.store.poll_saved().expect("it is healthy"), None);
     log.disk.finish_sync();
-    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveToken(7)));
+    assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveId(7)));
     assert_eq!(log.store.poll_saved().expect("it is healthy"), None);
     assert_eq!(log.store.save(&save(8)).expect("it is healthy"), SaveStatus::Pending);
     log.disk.fail_sync_after(0);
@@ -327,7 +327,7 @@ fn a_fake_disk_starts_empty_and_can_lose_all_unsynced_writes() {
     save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"x")]).expect("it is written");
     disk.crash_losing_all();
     disk.hold_syncs(false);
-    assert_eq!(open(&disk).expect("the log is whole").1, Content::new());
+    assert_eq!(open(&disk).expect("an undamaged log").1, Content::new());
 }
 
 #[test]
@@ -338,14 +338,14 @@ fn the_log_works_on_a_real_disk() {
     assert!(read_identity(&mut disk).expect("no file is no error").is_none());
     init(&mut disk, &identity(), &first_entry()).expect("it is healthy");
     assert!(matches!(init(&mut disk, &identity(), &first_entry()), Err(InitError::AlreadyInitialised)));
-    let reopen = || Store::open(RealDisk::open(&dir).expect("it is there"), &identity(), SMALL).expect("the log is whole");
+    let reopen = || Store::open(RealDisk::open(&dir).expect("it exists"), &identity(), SMALL).expect("an undamaged log");
 
     let (mut store, _) = reopen();
     for index in 2..200 {
         let entry = entry(1, &vec![0x5a; 700]);
         let meta = EntryHeader::decode(&entry).expect("whole").meta(Index(index));
         store.stage(Index(index), &[&entry]);
-        let save = Save { token: SaveToken(index), hard_state: vote(1, 1), commit_index: Index(index - 1), entries: vec![meta] };
+        let save = Save { id: SaveId(index), hard_state: vote(1, 1), commit_index: Index(index - 1), entries: vec![meta] };
         assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
         if store.needs_prepare() {
             store.prepare_slice().expect("it is healthy");
@@ -358,11 +358,11 @@ fn the_log_works_on_a_real_disk() {
     assert_eq!((recovered.entries.len(), recovered.commit_index, recovered.last_time_ms), (199, Index(198), 1000));
     assert!(!store.needs_seal());
     let mut bytes = Vec::new();
-    store.read(Index(2), Index(199), &mut bytes).expect("they are there");
+    store.read(Index(2), Index(199), &mut bytes).expect("they exist");
     assert_eq!(bytes, entry(1, &vec![0x5a; 700]).repeat(198));
 
     let mut batches = 0;
-    let mut read_only = RealDisk::open_read_only(&dir).expect("it is there");
+    let mut read_only = RealDisk::open_read_only(&dir).expect("it exists");
     data::inspect(&mut read_only, &mut |record| match record {
         data::Record::Batch { intact, .. } => batches += i32::from(intact),
         data::Record::Bad { segment, offset, what } => panic!("{segment} {offset}: {what}"),
@@ -384,7 +384,7 @@ fn a_fake_disk_can_keep_names_without_content_and_can_be_full() {
     disk.crash_keeping_names();
     assert_eq!((disk.files(), disk.content("named")), (vec!["named".to_owned()], Some(Vec::new())));
 
-    let file = disk.open("named").expect("it is there");
+    let file = disk.open("named").expect("it exists");
     disk.full_after(1);
     file.write_at(0, b"one").expect("not yet");
     let full = file.write_at(3, b"two").map_err(|error| error.kind());

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use data::fake::FakeDisk;
 use data::limits::SNAPSHOT_SYNC_LEN;
 use data::{OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, snapshot_path};
-use raft::{EntryHeader, EntryId, HardState, Index, Save, SaveToken, Term};
+use raft::{EntryHeader, EntryId, HardState, Index, Save, SaveId, Term};
 
 use crate::common::{Log, SMALL, entry, identity, open, save, segments_in_use, vote};
 
@@ -26,13 +26,13 @@ pub(crate) fn take(store: &mut Store, last: EntryId, content: &[u8]) -> Snapshot
     for slice in content.chunks(100_000) {
         store.write_snapshot(slice).expect("the disk is healthy");
     }
-    store.finish_snapshot().expect("the disk is healthy").expect("there is room")
+    store.finish_snapshot().expect("the disk is healthy").expect("enough space")
 }
 
 /// All content of the newest snapshot.
 pub(crate) fn loaded(store: &mut Store) -> Vec<u8> {
     let mut content = Vec::new();
-    store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("it is whole");
+    store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("undamaged data");
     content
 }
 
@@ -43,15 +43,15 @@ pub(crate) fn transfer(from: &mut Store, to: &mut Store, piece_len: usize) -> Sn
     let mut decoder = SnapshotDecoder::new(identity().cluster_id);
     while let Some((_, offset)) = to.incoming_len() {
         let mut piece = Vec::new();
-        let len = from.read_snapshot(last, offset, piece_len, &mut piece).expect("the disk is healthy").expect("it is there");
+        let len = from.read_snapshot(last, offset, piece_len, &mut piece).expect("the disk is healthy").expect("it exists");
         if offset == len {
             break;
         }
-        decoder.push(&piece).expect("it is whole");
+        decoder.push(&piece).expect("undamaged data");
         to.write_incoming(&piece).expect("the disk is healthy");
     }
     assert_eq!(decoder.end().map(|meta| meta.last), Ok(last));
-    to.finish_incoming().expect("the disk is healthy").expect("there is room")
+    to.finish_incoming().expect("the disk is healthy").expect("enough space")
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_restart_finds_the_snapshot_and_the_log_after_it() {
     assert_eq!((log.store.log_entries(), log.store.log_bytes()), (3, 16 + 3 * entry_len));
 
     log.disk.crash_losing_all();
-    let (mut store, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("it is whole");
+    let (mut store, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!((recovered.snapshot, recovered.base, recovered.entries.len()), (Some(info), id(0, 0), 10));
     assert_eq!(recovered.commit_index, Index(7), "a snapshot holds only what is committed");
     assert_eq!(loaded(&mut store), content);
@@ -100,7 +100,7 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
 
     disk.crash_losing_all();
     assert_eq!(segments_in_use(&disk).len(), 1, "the current one");
-    let (mut store, recovered) = Store::open(disk.clone(), &identity(), SMALL).expect("it is whole");
+    let (mut store, recovered) = Store::open(disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!((recovered.snapshot, recovered.base, recovered.hard_state), (Some(info), id(30, 1), vote(3, 2)));
     assert_eq!(recovered.entries.iter().map(|meta| meta.id()).collect::<Vec<_>>(), [id(31, 3)]);
     assert_eq!(loaded(&mut store), content(150_000));
@@ -120,7 +120,7 @@ fn an_interrupted_installation_is_finished_at_the_next_start() {
     assert!(!follower.store.holds(id(30, 1)));
     follower.disk.crash_losing_all();
     for _ in 0..2 {
-        let (mut store, recovered) = Store::open(follower.disk.clone(), &identity(), SMALL).expect("it is whole");
+        let (mut store, recovered) = Store::open(follower.disk.clone(), &identity(), SMALL).expect("undamaged data");
         assert_eq!((recovered.snapshot, recovered.base, recovered.entries.len()), (Some(info), id(30, 1), 0));
         assert_eq!(recovered.hard_state, vote(1, 0), "the term rose, so the vote is over");
         assert_eq!((recovered.commit_index, recovered.last_time_ms), (Index(30), 300));
@@ -169,7 +169,7 @@ fn no_segment_is_deleted_while_only_an_unsynced_batch_would_remain() {
     }
     assert_eq!(segments_in_use(&log.disk).len(), 1);
     log.disk.crash_losing_all();
-    let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("it is whole");
+    let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!((recovered.base, recovered.entries.len()), (id(last, 1), 1));
 }
 
@@ -197,7 +197,7 @@ fn a_snapshot_is_not_deleted_while_it_is_pinned_for_sending() {
         assert_eq!(len, Some(first.len));
         read = bytes.len() as u64;
     }
-    assert_eq!(bytes, log.disk.content(&snapshot_path(id(3, 1))).expect("it is there"));
+    assert_eq!(bytes, log.disk.content(&snapshot_path(id(3, 1))).expect("it exists"));
     // Beyond its end there is nothing.
     assert_eq!(log.store.read_snapshot(id(3, 1), read, 10, &mut bytes).expect("the disk is healthy"), Some(first.len));
     assert_eq!(bytes.len() as u64, first.len);
@@ -266,7 +266,7 @@ fn a_flipped_bit_or_a_cut_anywhere_in_the_newest_snapshot_is_refused_with_file_a
     log.append(b"value");
     let info = take(&mut log.store, id(2, 1), &content(70_000));
     let path = snapshot_path(id(2, 1));
-    let whole = log.disk.content(&path).expect("it is there");
+    let whole = log.disk.content(&path).expect("it exists");
     let chunk = 64 + 8 + (64 << 10);
     // At the start if the header tells, and else when it is loaded.
     let refused = |disk: &FakeDisk| match Store::open(disk.clone(), &identity(), SMALL) {
@@ -358,12 +358,12 @@ fn space_freed_by_compaction_lets_a_waiting_save_continue() {
     }
     while !log.store.has_room_again() {
         assert!(log.store.needs_prepare());
-        log.store.prepare_slice().expect("there is room");
+        log.store.prepare_slice().expect("enough space");
     }
-    assert!(log.store.poll_saved().expect("there is room").is_some());
+    assert!(log.store.poll_saved().expect("enough space").is_some());
     assert!(!log.store.no_space());
     log.disk.crash_losing_all();
-    let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("it is whole");
+    let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!(recovered.entries.last().map(|meta| meta.id()), Some(id(last + 1, 1)));
 }
 
@@ -378,26 +378,26 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
     // The segment is used up to its last byte, and there is no room for another.
     follower.append(b"x");
     let (segment, offset, len) = follower.last_batch();
-    let left = follower.disk.content(&segment).expect("it is there").len() - usize::try_from(offset + len).expect("short");
+    let left = follower.disk.content(&segment).expect("it exists").len() - usize::try_from(offset + len).expect("short");
     follower.append(&vec![1; left - 64 - entry(1, b"").len()]);
     follower.disk.set_space(Some(follower.disk.used() + info.len));
     let receive = |follower: &mut Log, leader: &mut Log| {
         let mut bytes = Vec::new();
         leader.store.read_snapshot(id(30, 1), 0, 1000, &mut bytes).expect("the disk is healthy");
         follower.store.begin_incoming(id(30, 1)).expect("the disk is healthy");
-        follower.store.write_incoming(&bytes).expect("there is room");
+        follower.store.write_incoming(&bytes).expect("enough space");
         assert_eq!(follower.store.incoming_len(), Some((id(30, 1), info.len)));
         follower.store.finish_incoming().expect("it is no failure")
     };
     assert_eq!(receive(&mut follower, &mut leader), None);
     assert!(follower.store.snapshot_no_space());
     assert_eq!((follower.store.snapshot(), follower.disk.content("snapshot/incoming.tmp")), (None, None));
-    assert_eq!(open(&follower.disk.fork()).expect("it is whole").1, follower.content, "nothing has changed");
+    assert_eq!(open(&follower.disk.fork()).expect("undamaged data").1, follower.content, "nothing has changed");
     follower.disk.set_space(None);
     assert_eq!(receive(&mut follower, &mut leader), Some(info));
-    follower.store.install(id(30, 1), vote(1, 1)).expect("there is room");
+    follower.store.install(id(30, 1), vote(1, 1)).expect("enough space");
     follower.disk.crash_losing_all();
-    let (_, recovered) = Store::open(follower.disk.clone(), &identity(), SMALL).expect("it is whole");
+    let (_, recovered) = Store::open(follower.disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!((recovered.base, recovered.hard_state), (id(30, 1), vote(1, 1)));
 }
 
@@ -406,10 +406,10 @@ fn snapshots_work_on_a_real_disk() {
     let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let mut disk = RealDisk::create(root.path()).expect("it can be made");
     data::init(&mut disk, &identity(), &crate::common::first_entry()).expect("it is healthy");
-    let reopen = || Store::open(RealDisk::open(root.path()).expect("it is there"), &identity(), SMALL).expect("it is whole");
+    let reopen = || Store::open(RealDisk::open(root.path()).expect("it exists"), &identity(), SMALL).expect("undamaged data");
     let files = |dir: &str| {
-        let names = std::fs::read_dir(root.path().join(dir)).expect("it is there");
-        let mut names: Vec<String> = names.map(|entry| entry.expect("it is there").file_name().into_string().expect("ours")).collect();
+        let names = std::fs::read_dir(root.path().join(dir)).expect("it exists");
+        let mut names: Vec<String> = names.map(|entry| entry.expect("it exists").file_name().into_string().expect("ours")).collect();
         names.sort();
         names
     };
@@ -461,7 +461,7 @@ fn append(store: &mut Store, hard_state: HardState, count: u64) {
         let (index, entry) = (store.last_index().next(), entry(hard_state.term.0, &[0x5a; 900]));
         let meta = EntryHeader::decode(&entry).expect("whole").meta(index);
         store.stage(index, &[&entry]);
-        let save = Save { token: SaveToken(1), hard_state, commit_index: index, entries: vec![meta] };
+        let save = Save { id: SaveId(1), hard_state, commit_index: index, entries: vec![meta] };
         assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
     }
 }

@@ -93,7 +93,7 @@ fn a_torn_payload_that_contains_a_batch_is_complete_or_absent() {
     three(&mut log);
     let (segment, offset, len) = log.last_batch();
     let from = usize::try_from(offset).expect("test logs are short");
-    let copy = log.disk.content(&segment).expect("it is there")[from..][..usize::try_from(len).expect("short")].to_vec();
+    let copy = log.disk.content(&segment).expect("it exists")[from..][..usize::try_from(len).expect("short")].to_vec();
     let with_batch = begin_save(&mut log, vote(1, 1), 5, &[entry(1, &copy.repeat(5))]);
     tear_everywhere(&log, &with_batch);
 }

@@ -187,7 +187,7 @@ mod tests {
                 assert_eq!(is_refused, !help.contains(&format!("{option} <")), "{option} {command}: {said}");
             }
         }
-        let token = clerk::Token {
+        let token = clerk::ResumeToken {
             origin: None,
             purpose: clerk::Purpose::Write,
             cluster_id: raft::ClusterId(1),

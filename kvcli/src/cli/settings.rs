@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use clerk::{DEFAULT_TIMEOUT, Namespace, Purpose, Token, parse_endpoints};
+use clerk::{DEFAULT_TIMEOUT, Namespace, Purpose, ResumeToken, parse_endpoints};
 use text::words::quote;
 
 use crate::calls::shared_clerk::{ClerkGuard, SharedClerk};
@@ -29,7 +29,7 @@ pub(crate) struct Settings {
     pub(crate) timeout: Duration,
     pub(crate) tls: TlsFiles,
     pub(crate) mode: Mode,
-    pub(crate) resume: Option<Token>,
+    pub(crate) resume: Option<ResumeToken>,
     /// Provides the clerk, and takes it back afterwards.
     pub(crate) shared_clerk: SharedClerk,
 }
@@ -77,7 +77,7 @@ impl Settings {
 }
 
 /// A token can only be used with the kind of command that printed it.
-fn check_resume(token: Option<&Token>, command: &Command) -> Result<(), Failure> {
+fn check_resume(token: Option<&ResumeToken>, command: &Command) -> Result<(), Failure> {
     let is_load = matches!(command, Command::Load(_));
     let refuse = |why: String| Err(Failure::Usage(format!("--resume: {why}")));
     match token.map(|token| token.purpose) {
@@ -88,12 +88,12 @@ fn check_resume(token: Option<&Token>, command: &Command) -> Result<(), Failure>
 }
 
 /// A setting and its origin, for error messages.
-struct Given {
+struct Setting {
     text: String,
     origin: &'static str,
 }
 
-impl Given {
+impl Setting {
     fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Failure> {
         parse(&self.text).map_err(|why| Failure::Usage(format!("{}: {why}", self.origin)))
     }
@@ -104,14 +104,14 @@ fn given(
     flag_name: &'static str,
     variable: &'static str,
     env: &impl Fn(&str) -> Option<OsString>,
-) -> Result<Option<Given>, Failure> {
+) -> Result<Option<Setting>, Failure> {
     if let Some(text) = flag {
-        return Ok(Some(Given { text: text.clone(), origin: flag_name }));
+        return Ok(Some(Setting { text: text.clone(), origin: flag_name }));
     }
     // `KVCLI_TIMEOUT= kvcli ...` unsets a variable for one command.
     match env(variable).filter(|text| !text.is_empty()).map(OsString::into_string) {
         None => Ok(None),
-        Some(Ok(text)) => Ok(Some(Given { text, origin: variable })),
+        Some(Ok(text)) => Ok(Some(Setting { text, origin: variable })),
         Some(Err(text)) => Err(Failure::Usage(format!("{variable}: {} is not UTF-8", text.display()))),
     }
 }
@@ -129,7 +129,7 @@ fn default_mode(command: &Command, on_terminal: bool) -> Mode {
 }
 
 /// The command that continues with this token, quoted for a shell.
-pub(crate) fn finish_line(settings: &Settings, token: &Token, command: &str) -> String {
+pub(crate) fn finish_line(settings: &Settings, token: &ResumeToken, command: &str) -> String {
     format!("kvcli --resume {token}{}{} {command}", same_key(settings), settings.tls.flags)
 }
 
@@ -247,7 +247,7 @@ mod tests {
     fn a_token_resumes_only_the_kind_of_command_that_printed_it() {
         let text = |purpose| {
             let (cluster_id, session, birth_index) = (raft::ClusterId(1), wire::SessionId(2), raft::Index(3));
-            Token { purpose, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 4 }.to_string()
+            ResumeToken { purpose, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 4 }.to_string()
         };
         let (write, load) = (text(Purpose::Write), text(Purpose::Load));
         let resume = |token: &str, command: &[&str]| settings(&[command, &["--resume", token]].concat(), &[]);

@@ -12,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::Context as _;
 use backup::{Summary, Writer};
 use clap::{Args, Subcommand};
-use clerk::{Answer, Ask, ClerkError, Driver, Item, Range};
+use clerk::{Answer, ClerkError, Driver, Item, Range, Request};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use text::Progress;
@@ -125,10 +125,12 @@ fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failur
 /// Reads a backup from the cluster, and passes the bytes of its file to `out`.
 fn fetch(settings: &Settings, mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>) -> Result<Summary, Failure> {
     let mut clerk = clerk(settings)?;
-    let mut begin = |ask| calls::run(&mut clerk, ask, settings, |_| String::new());
-    let first = match begin(Ask::Backup { cursor: None }) {
+    let mut begin = |request| calls::run(&mut clerk, request, settings, |_| String::new());
+    let first = match begin(Request::Backup { cursor: None }) {
         // A backup must be possible before the nodes are upgraded.
-        Err(Failure::Clerk { error: ClerkError::Rejected { reason: RejectedReason::Version }, .. }) => begin(Ask::Scan(Range::default()))?,
+        Err(Failure::Clerk { error: ClerkError::Rejected { reason: RejectedReason::Version }, .. }) => {
+            begin(Request::Scan(Range::default()))?
+        }
         answer => answer?,
     };
     let (interrupts, mut progress, mut done) = (Interrupts::catch()?, Progress::begin(), 0);
@@ -159,10 +161,10 @@ fn encode(
     let (mut writer, mut bytes) = (Writer::new(cluster_id, part.position, now_ms, is_whole.then_some(part.time_ms)), Vec::new());
     loop {
         writer.push(&part.records, &mut bytes).map_err(unusable)?;
-        let Some(ask) = next else { break };
+        let Some(request) = next else { break };
         out(&bytes, part.total_len)?;
         bytes.clear();
-        let call = clerk.submit(ask, settings.timeout);
+        let call = clerk.submit(request, settings.timeout);
         (part, next) = loop {
             let finished = clerk.turn(settings.timeout).map_err(plainly)?;
             if interrupts.came() {
@@ -180,15 +182,15 @@ fn encode(
 }
 
 /// The records in an answer, and the call for the next ones.
-fn part_of(answer: Answer) -> (BackupPart, Option<Ask>) {
+fn part_of(answer: Answer) -> (BackupPart, Option<Request>) {
     match answer {
-        Answer::Backup { part, next } => (part, next.map(|cursor| Ask::Backup { cursor: Some(cursor) })),
+        Answer::Backup { part, next } => (part, next.map(|cursor| Request::Backup { cursor: Some(cursor) })),
         Answer::Page { page, next } => {
             let mut part = BackupPart { position: page.position, time_ms: 0, total_len: 0, last: page.last, records: Vec::new() };
             for Item { key, value, version, modified, .. } in &page.items {
                 KeyImage { version: *version, modified: *modified, key, value }.encode(None, &mut part.records);
             }
-            (part, next.map(|cursor| Ask::ScanNext { cursor }))
+            (part, next.map(|cursor| Request::ScanNext { cursor }))
         }
         _ => unreachable!("the core answers what was asked"),
     }

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use clerk::{Answer, Ask, ClerkError, KeepAlive, WriteOutcome, since_boot};
+use clerk::{Answer, ClerkError, KeepAlive, Request, WriteOutcome, since_boot};
 use serde::Serialize;
 use text::table;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op};
@@ -57,7 +57,7 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
     }
     let mut clerk = clerk(settings)?;
     let asked = since_boot();
-    let Answer::Leases { leases, .. } = calls::run(&mut clerk, Ask::Leases { after: lease.0.get() - 1 }, settings, |_| String::new())?
+    let Answer::Leases { leases, .. } = calls::run(&mut clerk, Request::Leases { after: lease.0.get() - 1 }, settings, |_| String::new())?
     else {
         unreachable!("a request for leases is answered by leases")
     };

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use anyhow::Context;
-use clerk::{Answer, Ask, CallNumber, ClerkError, Driver, Token};
+use clerk::{Answer, CallNumber, ClerkError, Driver, Request, ResumeToken};
 use nix::sys::signal::Signal;
 use text::Progress;
 use wire::limits::SESSION_WINDOW;
@@ -116,7 +116,7 @@ struct Load<'a> {
 /// so all of them are written again.) The other lines have a new session and wait for this one. So the same token can be used any number of times,
 /// since it only ever stands for this one write.
 struct Fence {
-    token: Token,
+    token: ResumeToken,
     /// The first line, in flight.
     first: Option<(CallNumber, Pair)>,
 }
@@ -171,12 +171,12 @@ impl Load<'_> {
 
     fn begin(&mut self, number: u64, pair: Pair) {
         let first = self.fence.is_some().then(|| pair.clone());
-        let ask = Ask::from(pair.put(&self.settings.namespace.key(&pair.key)));
-        let digest = Token::digest_of(&ask).unwrap_or_default();
+        let request = Request::from(pair.put(&self.settings.namespace.key(&pair.key)));
+        let digest = ResumeToken::digest_of(&request).unwrap_or_default();
         let call = match &mut self.fence {
-            None => self.clerk.submit(ask, self.settings.timeout),
-            Some(fence) if fence.token.is_of(&ask) => {
-                let call = self.clerk.submit_resumed(fence.token, ask, self.settings.timeout);
+            None => self.clerk.submit(request, self.settings.timeout),
+            Some(fence) if fence.token.is_of(&request) => {
+                let call = self.clerk.submit_resumed(fence.token, request, self.settings.timeout);
                 fence.first = first.map(|pair| (call, pair));
                 call
             }

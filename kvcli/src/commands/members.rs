@@ -4,7 +4,7 @@ use std::io::Write;
 
 use address::Address;
 use clerk::overview::Row;
-use clerk::{Answer, Ask, MemberChange, MemberRole, Overview, Verdict};
+use clerk::{Answer, MemberChange, MemberRole, Overview, Request, Verdict};
 use serde::Serialize;
 use text::table;
 use text::words::quote;
@@ -55,7 +55,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
         MemberChange::Promote { .. } | MemberChange::Remove { .. } => None,
     };
     let mut clerk = clerk(settings)?;
-    let position = match calls::run(&mut clerk, Ask::ChangeMembers(change), settings, |_| String::new())? {
+    let position = match calls::run(&mut clerk, Request::ChangeMembers(change), settings, |_| String::new())? {
         Answer::Changed { position } => position.0,
         _ => unreachable!("the core answers what was asked"),
     };
@@ -74,7 +74,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
 
 pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    let leader = match calls::run(&mut clerk, Ask::TransferLeader { to }, settings, |_| String::new())? {
+    let leader = match calls::run(&mut clerk, Request::TransferLeader { to }, settings, |_| String::new())? {
         Answer::Transferred { leader } => leader,
         _ => unreachable!("the core answers what was asked"),
     };

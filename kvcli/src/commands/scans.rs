@@ -5,7 +5,7 @@ mod pages; // fetches the pages
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 
-use clerk::{Answer, Ask, ClerkError, Item, Range};
+use clerk::{Answer, ClerkError, Item, Range, Request};
 
 use self::pages::Scan;
 use crate::calls;
@@ -86,7 +86,7 @@ pub(crate) fn stream(
 /// Reads the first page, and passes the scan to `go_on`. Meanwhile signals are caught.
 fn begin<T>(range: Range, settings: &Settings, go_on: impl FnOnce(Scan<'_>, &Interrupts) -> Result<T, Failure>) -> Result<T, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Page { page, next } = calls::run(&mut clerk, Ask::Scan(settings.namespace.range(range)), settings, |_| String::new())?
+    let Answer::Page { page, next } = calls::run(&mut clerk, Request::Scan(settings.namespace.range(range)), settings, |_| String::new())?
     else {
         unreachable!("a scan is answered by a page")
     };

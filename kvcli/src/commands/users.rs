@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
-use clerk::{AccessToken, Answer, Ask, ClerkError, WriteOutcome};
+use clerk::{AccessToken, Answer, ClerkError, Request, WriteOutcome};
 use data_encoding::HEXLOWER;
 use serde::Serialize;
 use tempfile::NamedTempFile;
@@ -165,7 +165,7 @@ fn new_token(name: &str, file: Option<&Path>, replace: bool, settings: &Settings
         return written.persist(path).map(drop).context(kept).map_err(Failure::Local);
     }
     say(|out| match settings.mode {
-        Mode::Json | Mode::Jsonl => document(out, &Token { token, position }),
+        Mode::Json | Mode::Jsonl => document(out, &NewToken { token, position }),
         _ => writeln!(out, "{token}"),
     })
 }
@@ -180,7 +180,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
     if leases.is_empty() && !exists {
         return Err(Failure::No(format!("no such user, and no lease of it: {}. kvcli lease list shows all", escape(name.as_bytes()))));
     }
-    let again = |_: &clerk::Token| format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()));
+    let again = |_: &clerk::ResumeToken| format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()));
     leases.iter().try_for_each(|held| {
         calls::run(&mut clerk, Op::Lease(wire::LeaseOp::Revoke { lease: held.lease }).into(), settings, again).map(drop)
     })
@@ -188,7 +188,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
 
 fn whoami(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    match calls::run(&mut clerk, Ask::WhoAmI, settings, |_| String::new())? {
+    match calls::run(&mut clerk, Request::WhoAmI, settings, |_| String::new())? {
         Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => say(|out| document(out, &Listed::new(&user))),
         Answer::Caller { user: Some(user), .. } => show(&[user], settings),
         Answer::Caller { enforced: false, .. } => {
@@ -238,7 +238,7 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
         _ => String::new(),
     };
     let mut clerk = clerk(settings)?;
-    let again = |_: &clerk::Token| format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()));
+    let again = |_: &clerk::ResumeToken| format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()));
     let Answer::Written(written) = calls::run(&mut clerk, Op::User(op).into(), settings, again)? else {
         unreachable!("a write is answered by what it did")
     };
@@ -259,7 +259,7 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
 
 fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Users(users) = calls::run(&mut clerk, Ask::Users, settings, |_| String::new())? else {
+    let Answer::Users(users) = calls::run(&mut clerk, Request::Users, settings, |_| String::new())? else {
         return Err(plainly(ClerkError::NotDone { endpoints: Vec::new() }));
     };
     Ok(users)
@@ -301,7 +301,7 @@ struct Changed {
 }
 
 #[derive(Serialize)]
-struct Token {
+struct NewToken {
     token: String,
     position: u64,
 }

@@ -11,7 +11,7 @@ mod printer; // lines of output
 mod signals; // what ends a watch
 mod updates; // the stream from the cluster
 
-use clerk::{Answer, Ask, Driver, Page, Update, WatchOptions};
+use clerk::{Answer, Driver, Page, Request, Update, WatchOptions};
 use raft::Index;
 
 use self::event::Event;
@@ -31,7 +31,7 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     let mirror = args.into.as_deref().map(|dir| into::open(dir, &args, settings)).transpose()?;
     let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
-    let no_keys = Ask::GetMany { keys: Vec::new(), stale: false };
+    let no_keys = Request::GetMany { keys: Vec::new(), stale: false };
     let Answer::Page { page: Page { position, .. }, .. } = calls::run(&mut clerk, no_keys, settings, |_| String::new())? else {
         unreachable!("a read of several keys is answered by a page")
     };

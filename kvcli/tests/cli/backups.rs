@@ -6,11 +6,11 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command_at, run, run_at};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command_at, run, run_at};
 
 fn node() -> Fake {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     node.hold((0..9_u8).map(|n| (vec![n, b'\n'], vec![n; 1000])));
     node
 }
@@ -33,7 +33,7 @@ fn a_backup_is_verified_and_says_what_it_has() {
     // A backup is of the whole cluster, whatever the namespace.
     let mut command = command_at(&[&node]);
     command.env("KVCLI_NAMESPACE", "team").args(["-o", "json", "backup", text(&file)]);
-    let saved = Ran::from(command.output().unwrap()).expect(0);
+    let saved = CommandOutput::from(command.output().unwrap()).expect(0);
     let document: serde_json::Value = serde_json::from_slice(&saved.stdout).unwrap();
     assert_eq!((&document["keys"], &document["position"]), (&9.into(), &14.into()), "{document}");
     assert_eq!(document["bytes"], file.metadata().unwrap().len());
@@ -89,7 +89,7 @@ fn a_backup_that_fails_leaves_no_file() {
     // The limit of a file's length stands for a full disk: a write fails in the middle.
     let mut limited = Command::new("bash");
     limited.args(["-c", "trap '' XFSZ; ulimit -f 4; exec \"$0\" backup \"$1\"", env!("CARGO_BIN_EXE_kvcli"), text(&file)]);
-    let ran = Ran::from(limited.env("KVCLI_ENDPOINTS", &node.address).output().unwrap()).expect(74);
+    let ran = CommandOutput::from(limited.env("KVCLI_ENDPOINTS", &node.address).output().unwrap()).expect(74);
     assert!(ran.stderr.contains(&format!("cannot write {}", file.display())), "{ran:?}");
     assert_eq!(names(&dir), Vec::<String>::new());
 }

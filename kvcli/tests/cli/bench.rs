@@ -5,13 +5,13 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use wire::{BusyReason, Reply};
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command_at, run, run_at};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command_at, run, run_at};
 
 /// As short as a bench can be.
 const SHORT: [&str; 9] = ["bench", "--seconds", "1", "--warmup", "0", "--keys", "20", "--clients", "3"];
 
-fn figures(ran: &Ran) -> Value {
+fn figures(ran: &CommandOutput) -> Value {
     serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
 }
 
@@ -26,7 +26,7 @@ fn sessions(node: &Fake) -> std::collections::BTreeSet<String> {
 
 #[test]
 fn the_figures_are_one_json_document_with_fixed_fields() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let fields = ["errors", "longest_gap_ms", "max_us", "ops_per_s", "p50_us", "p90_us", "p999_us", "p99_us"];
     for json in [["--json"].as_slice(), &["-o", "json"]] {
         let found = figures(&run_at(&[&node], [&SHORT, json].concat()).expect(0));
@@ -41,7 +41,7 @@ fn the_figures_are_one_json_document_with_fixed_fields() {
 
 #[test]
 fn in_a_pipe_there_is_one_line_per_figure() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let text = run_at(&[&node], SHORT).expect(0).text();
     let names: Vec<&str> = text.lines().map(|line| line.split_once('\t').unwrap().0).collect();
     assert_eq!(names, ["ops_per_s", "p50_us", "p90_us", "p99_us", "p999_us", "max_us", "longest_gap_ms", "errors"]);
@@ -49,7 +49,7 @@ fn in_a_pipe_there_is_one_line_per_figure() {
 
 #[test]
 fn every_client_has_its_own_session_and_uses_only_keys_of_the_bench() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], SHORT).expect(0);
     assert_eq!(sessions(&node).len(), 3);
     let keys: Vec<String> = node.keys().into_iter().map(|key| String::from_utf8(key).unwrap()).collect();
@@ -59,7 +59,7 @@ fn every_client_has_its_own_session_and_uses_only_keys_of_the_bench() {
 
 #[test]
 fn reads_use_keys_that_were_written_before() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for op in ["get", "mixed", "txn"] {
         let found = figures(&run_at(&[&node], [&SHORT[..], &["--op", op, "--in-flight", "4", "--json"]].concat()).expect(0));
         assert_eq!(number(&found, "errors"), 0, "{op}");
@@ -71,7 +71,7 @@ fn reads_use_keys_that_were_written_before() {
 
 #[test]
 fn every_bench_starts_its_appends_with_empty_values() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let args = [&SHORT[..], &["--op", "append", "--value-size", "7", "--json"]].concat();
     for _ in 0..2 {
         run_at(&[&node], &args).expect(0);
@@ -85,7 +85,7 @@ fn every_bench_starts_its_appends_with_empty_values() {
 
 #[test]
 fn a_missing_key_counts_as_an_error_and_errors_exit_1() {
-    let node = Fake::new(Manner::Forgets);
+    let node = Fake::new(Behaviour::Forgets);
     let ran = run_at(&[&node], [&SHORT[..], &["--op", "get", "--json"]].concat()).expect(1);
     let found = figures(&ran);
     assert!(number(&found, "errors") > 0 && number(&found, "ops_per_s") == 0, "{found}");
@@ -95,27 +95,27 @@ fn a_missing_key_counts_as_an_error_and_errors_exit_1() {
 
 #[test]
 fn refused_requests_are_counted_as_errors_and_not_in_the_figures() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let running = command_at(&[&node]).args(SHORT).args(["--json"]).stdout(std::process::Stdio::piped()).spawn().unwrap();
     while sessions(&node).len() < 3 || node.asked().len() < 10 {
         std::thread::yield_now();
     }
-    node.behave(Manner::Answers(Reply::Busy { reason: BusyReason::Full }));
-    let ran = Ran::from(running.wait_with_output().unwrap()).expect(1);
+    node.behave(Behaviour::Answers(Reply::Busy { reason: BusyReason::Full }));
+    let ran = CommandOutput::from(running.wait_with_output().unwrap()).expect(1);
     assert!(number(&figures(&ran), "errors") > 0, "{ran:?}");
 }
 
 #[test]
 fn a_failover_is_reported_as_a_gap_and_not_as_an_error() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let mut bench = command_at(&[&node]);
     bench.args(SHORT).args(["--failover", "--json"]).stdout(std::process::Stdio::piped());
     let running = bench.spawn().unwrap();
     while sessions(&node).len() < 3 || node.asked().len() < 10 {
         std::thread::yield_now();
     }
-    node.behave(Manner::LosesAnswers(5));
-    let found = figures(&Ran::from(running.wait_with_output().unwrap()).expect(0));
+    node.behave(Behaviour::LosesAnswers(5));
+    let found = figures(&CommandOutput::from(running.wait_with_output().unwrap()).expect(0));
     assert!(number(&found, "errors") == 0 && number(&found, "longest_gap_ms") > 0, "{found}");
 }
 
@@ -128,7 +128,7 @@ fn without_a_reachable_node_a_bench_is_not_done() {
 
 #[test]
 fn invalid_options_are_refused_before_anything_is_sent() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for wrong in [
         ["--clients", "0"],
         ["--in-flight", "0"],
@@ -147,12 +147,12 @@ fn invalid_options_are_refused_before_anything_is_sent() {
 
 #[test]
 fn ctrl_c_ends_a_bench_with_130() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let running = command_at(&[&node]).args(["bench", "--seconds", "3600"]).stdout(std::process::Stdio::piped()).spawn().unwrap();
     while node.asked().len() < 100 {
         std::thread::yield_now();
     }
     kill(Pid::from_raw(i32::try_from(running.id()).unwrap()), Signal::SIGINT).unwrap();
-    let ran = Ran::from(running.wait_with_output().unwrap()).expect(130);
+    let ran = CommandOutput::from(running.wait_with_output().unwrap()).expect(130);
     assert!(ran.stdout.is_empty(), "{ran:?}");
 }

@@ -3,12 +3,12 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::fake::{Fake, Manner};
+use crate::fake::{Behaviour, Fake};
 use crate::program::{run_at, run_reading};
 
 #[test]
 fn a_cas_swaps_if_its_condition_holds_and_names_the_version_if_not() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let lost = run_at(&[&node], ["cas", "k", "--expect", "", "v"]).expect(1);
     assert_eq!(lost.stderr, "kvcli: not swapped: no such key: k\n");
     run_at(&[&node], ["cas", "k", "--absent", "one"]).expect(0);
@@ -23,7 +23,7 @@ fn a_cas_swaps_if_its_condition_holds_and_names_the_version_if_not() {
 
 #[test]
 fn a_successful_and_a_failed_cas_have_the_same_json_fields() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let document = |code| {
         let ran = run_at(&[&node], ["-o", "json", "cas", "k", "--absent", "v"]).expect(code);
         (serde_json::from_slice::<serde_json::Value>(&ran.stdout).unwrap(), ran)
@@ -37,7 +37,7 @@ fn a_successful_and_a_failed_cas_have_the_same_json_fields() {
 
 #[test]
 fn the_expected_and_the_new_value_may_be_any_bytes() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let bytes = OsStr::from_bytes(b"-\xff\x01");
     run_at(&[&node], [OsStr::new("put"), OsStr::new("k"), bytes]).expect(0);
     run_at(&[&node], [OsStr::new("cas"), OsStr::new("k"), OsStr::new("--expect"), bytes, OsStr::new("")]).expect(0);
@@ -48,7 +48,7 @@ fn the_expected_and_the_new_value_may_be_any_bytes() {
 
 #[test]
 fn a_cas_needs_exactly_one_condition() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for args in [&["cas", "k", "v"][..], &["cas", "k", "v", "--absent", "--version", "1"], &["cas", "k", "v", "--version", "0"]] {
         run_at(&[&node], args).expect(2);
     }
@@ -58,11 +58,11 @@ fn a_cas_needs_exactly_one_condition() {
 #[test]
 fn after_a_lost_reply_the_printed_command_settles_a_cas() {
     for condition in [&["--expect", "it's"][..], &["--version", "1"], &["--expect=it's"]] {
-        let node = Fake::new(Manner::Serves);
+        let node = Fake::new(Behaviour::Serves);
         run_at(&[&node], ["put", "k", "it's"]).expect(0);
-        node.behave(Manner::LosesAnswers(usize::MAX));
+        node.behave(Behaviour::LosesAnswers(usize::MAX));
         let finish = run_at(&[&node], [&["--timeout", "300ms", "cas", "k", "-new"], condition].concat()).expect(4).finish();
-        node.behave(Manner::Serves);
+        node.behave(Behaviour::Serves);
         for _ in 0..2 {
             let line = format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"));
             let ran = std::process::Command::new("bash").args(["-c", &line]).env("KVCLI_ENDPOINTS", &node.address).output().unwrap();
@@ -74,7 +74,7 @@ fn after_a_lost_reply_the_printed_command_settles_a_cas() {
 
 #[test]
 fn an_increment_prints_the_sum_and_refuses_values_that_are_not_numbers() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for (amount, sum) in [(None, "1\n"), (Some("41"), "42\n"), (Some("-50"), "-8\n")] {
         let args = ["incr", "k"].into_iter().chain(amount);
         assert_eq!(run_at(&[&node], args.collect::<Vec<_>>()).expect(0).stdout, sum.as_bytes());
@@ -94,9 +94,9 @@ fn an_increment_prints_the_sum_and_refuses_values_that_are_not_numbers() {
 
 #[test]
 fn after_a_lost_reply_the_printed_command_prints_the_original_sum() {
-    let node = Fake::new(Manner::LosesAnswers(usize::MAX));
+    let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let finish = run_at(&[&node], ["--timeout", "300ms", "incr", "k", "-3"]).expect(4).finish();
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     run_at(&[&node], ["incr", "k", "10"]).expect(0);
     let token = finish.split(' ').nth(1).unwrap();
     for _ in 0..2 {
@@ -107,10 +107,10 @@ fn after_a_lost_reply_the_printed_command_prints_the_original_sum() {
 
 #[test]
 fn a_token_of_another_condition_settles_nothing() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "cas", "k", "--absent", "v"]).expect(4).finish();
     let token = finish.split(' ').nth(1).unwrap();
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     run_at(&[&node], ["--resume", token, "cas", "k", "--version", "1", "v"]).expect(2);
     run_at(&[&node], ["--resume", token, "put", "k", "v"]).expect(2);
     run_at(&[&node], ["--resume", token, "cas", "k", "--absent", "v"]).expect(0);
@@ -118,7 +118,7 @@ fn a_token_of_another_condition_settles_nothing() {
 
 #[test]
 fn command_aliases_work() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["set", "k", "v"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
     run_at(&[&node], ["del", "--must-exist", "k"]).expect(0);

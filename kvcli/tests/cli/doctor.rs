@@ -1,11 +1,11 @@
 //! `doctor`: every finding with what to do.
 
-use crate::fake::{Fake, Manner};
+use crate::fake::{Behaviour, Fake};
 use crate::program::{run, run_at};
 
 fn cluster() -> [Fake; 3] {
-    let [n1, n2, n3] = Fake::cluster([Manner::Serves, Manner::Silent, Manner::Silent]);
-    let follows = Manner::Follows(Some(n1.address.clone()));
+    let [n1, n2, n3] = Fake::cluster([Behaviour::Serves, Behaviour::Silent, Behaviour::Silent]);
+    let follows = Behaviour::Follows(Some(n1.address.clone()));
     n2.behave(follows.clone());
     n3.behave(follows);
     [n1, n2, n3]
@@ -21,7 +21,7 @@ fn nothing_is_found_in_a_healthy_cluster() {
 fn a_lost_member_and_a_fast_clock_are_found_with_what_to_do() {
     let [n1, n2, n3] = cluster();
     n2.run_clock_at(10.0);
-    n3.behave(Manner::Silent);
+    n3.behave(Behaviour::Silent);
     let ran = run_at(&[&n1], ["doctor", "-o", "json"]).expect(1);
     let found: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap();
     assert_eq!(
@@ -44,7 +44,7 @@ fn without_a_reachable_node_the_endpoints_are_named() {
 #[test]
 fn a_member_that_has_never_been_up_gets_the_command_for_its_machine() {
     let [n1, n2, n3] = cluster();
-    n3.behave(Manner::Silent);
+    n3.behave(Behaviour::Silent);
     n1.unform();
     n2.unform();
     let text = run_at(&[&n1], ["doctor"]).expect(1).text();

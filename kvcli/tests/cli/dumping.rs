@@ -3,11 +3,11 @@
 use std::fs::OpenOptions;
 use std::process::Stdio;
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command_at, run_at};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command_at, run_at};
 
 fn node() -> Fake {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let pairs: [(&[u8], &[u8]); 5] = [(b"b", b"2\r"), (b"a", b"1"), (b"\xff", b"\x00"), (b"{", b"3"), (b"c", b"two\nlines")];
     node.hold(pairs.map(|(key, value)| (key.to_vec(), value.to_vec())));
     node
@@ -30,7 +30,7 @@ fn a_json_dump_has_one_document_per_pair_and_a_summary() {
 
 #[test]
 fn a_dump_of_an_empty_range_is_empty_and_complete() {
-    let ran = run_at(&[&Fake::new(Manner::Serves)], ["dump"]).expect(0);
+    let ran = run_at(&[&Fake::new(Behaviour::Serves)], ["dump"]).expect(0);
     assert_eq!((ran.stdout.len(), ran.stderr.as_str()), (0, "0 keys as of position 5\n"));
 }
 
@@ -43,7 +43,7 @@ fn a_dump_that_ends_early_never_looks_complete() {
     let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
     node.lose_scans_after(usize::MAX);
     let child = command_at(&[&node]).arg("dump").stdout(full).stderr(Stdio::piped()).spawn().unwrap();
-    let ran: Ran = child.wait_with_output().unwrap().into();
+    let ran: CommandOutput = child.wait_with_output().unwrap().into();
     let ran = ran.expect(74);
     assert!(ran.stderr.contains("standard output") && !ran.stderr.contains("as of"), "{ran:?}");
 }

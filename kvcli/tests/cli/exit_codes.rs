@@ -9,12 +9,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wire::{BusyReason, RefusedReason, RejectedReason, Reply};
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command_at, run, run_at};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command_at, run, run_at};
 
 #[test]
 fn a_missing_key_exits_1() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let ran = run_at(&[&node], ["get", "nothing"]).expect(1);
     assert_eq!((ran.stdout.len(), ran.stderr.as_str()), (0, "kvcli: no such key: nothing\n"));
     let ran = run_at(&[&node], ["get", "nothing", "-o", "json"]).expect(1);
@@ -27,7 +27,7 @@ fn a_missing_key_exits_1() {
 
 #[test]
 fn invalid_commands_are_refused_before_anything_is_sent() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let cases: [(&[&str], &str); 14] = [
         (&["frobnicate"], "frobnicate"),
         (&["put", "--bogus", "k", "v"], "--bogus"),
@@ -72,7 +72,7 @@ fn help_and_version_are_printed_to_standard_output() {
 
 #[test]
 fn not_done_names_every_endpoint_with_a_reason() {
-    let [follower, silent, mute] = Fake::cluster([Manner::Follows(None), Manner::Silent, Manner::Silent]);
+    let [follower, silent, mute] = Fake::cluster([Behaviour::Follows(None), Behaviour::Silent, Behaviour::Silent]);
     let ran = run_at(&[&follower, &silent], ["--timeout", "1s", "put", "k", "v"]).expect(3);
     for (node, words) in [(&follower, "not the leader"), (&silent, "says nothing"), (&mute, "says nothing")] {
         let line = ran.stderr.lines().find(|line| line.contains(&node.address)).unwrap_or_else(|| panic!("{ran:?}"));
@@ -96,7 +96,7 @@ fn a_temporary_refusal_ends_as_not_done_at_the_timeout() {
         (Reply::Replaced, "leadership"),
     ];
     for (answer, words) in answers {
-        let node = Fake::new(Manner::Answers(answer));
+        let node = Fake::new(Behaviour::Answers(answer));
         let ran = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(3);
         assert!(ran.stderr.contains(words), "{ran:?}");
     }
@@ -104,13 +104,13 @@ fn a_temporary_refusal_ends_as_not_done_at_the_timeout() {
 
 #[test]
 fn a_read_without_an_answer_is_not_done() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     run_at(&[&node], ["--timeout", "300ms", "get", "k"]).expect(3);
 }
 
 #[test]
 fn a_write_without_an_answer_is_unknown() {
-    for manner in [Manner::Mute, Manner::Answers(Reply::LeadershipLost)] {
+    for manner in [Behaviour::Mute, Behaviour::Answers(Reply::LeadershipLost)] {
         let node = Fake::new(manner);
         let ran = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4);
         assert!(ran.finish().ends_with(" put k v"), "{ran:?}");
@@ -122,7 +122,7 @@ fn a_write_without_an_answer_is_unknown() {
 
 #[test]
 fn a_refusal_by_another_cluster_is_final_and_its_text_is_escaped() {
-    let node = Fake::new(Manner::Refuses(RefusedReason::WrongCluster));
+    let node = Fake::new(Behaviour::Refuses(RefusedReason::WrongCluster));
     let ran = run_at(&[&node], ["put", "k", "v"]).expect(5);
     assert!(ran.stderr.contains(r"this is cluster \x1b[31mred") && !ran.stderr.contains('\x1b'), "{ran:?}");
     assert_eq!(run_at(&[&node], ["-o", "json", "get", "k"]).expect(5).error()["outcome"], "not_done");
@@ -131,7 +131,7 @@ fn a_refusal_by_another_cluster_is_final_and_its_text_is_escaped() {
 #[test]
 fn a_rejection_by_a_node_is_final() {
     for (reason, words) in [(RejectedReason::ValueTooLong, "1048576"), (RejectedReason::Version, "version")] {
-        let node = Fake::new(Manner::Answers(Reply::Rejected { reason }));
+        let node = Fake::new(Behaviour::Answers(Reply::Rejected { reason }));
         let ran = run_at(&[&node], ["append", "k", "v"]).expect(6);
         assert!(ran.stderr.contains(words), "{ran:?}");
         assert_eq!(run_at(&[&node], ["append", "k", "v", "-o", "json"]).expect(6).error()["outcome"], "rejected");
@@ -140,31 +140,31 @@ fn a_rejection_by_a_node_is_final() {
 
 #[test]
 fn a_full_disk_behind_standard_output_is_a_local_error() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     for args in [&["get", "k"][..], &["status"], &["--help"], &["put", "--help"], &["-V"]] {
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
         let child = command_at(&[&node]).args(args).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
-        let ran: Ran = child.wait_with_output().unwrap().into();
+        let ran: CommandOutput = child.wait_with_output().unwrap().into();
         assert!(ran.expect(74).stderr.contains("standard output"), "{args:?}");
     }
 }
 
 #[test]
 fn a_closed_pipe_is_silent() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     for args in [&["get", "k"][..], &["status"], &["get", "k", "-o", "json"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let child = command_at(&[&node]).args(args).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
-        let ran: Ran = child.wait_with_output().unwrap().into();
+        let ran: CommandOutput = child.wait_with_output().unwrap().into();
         assert_eq!(ran.expect(141).stderr, "", "{args:?}");
     }
 }
 
 /// Runs kvcli, and sends it the signal once the node, which does not answer, was asked.
-fn interrupted(node: &Fake, args: &[&str], signal: Signal) -> Ran {
+fn interrupted(node: &Fake, args: &[&str], signal: Signal) -> CommandOutput {
     let child = command_at(&[node]).args(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     while node.asked().is_empty() {
         // sleeps because what another thread was asked can only be polled
@@ -177,9 +177,9 @@ fn interrupted(node: &Fake, args: &[&str], signal: Signal) -> Ran {
 #[test]
 fn an_interrupted_write_prints_how_to_settle_it() {
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
-        let node = Fake::new(Manner::Mute);
+        let node = Fake::new(Behaviour::Mute);
         let finish = interrupted(&node, &["put", "k", "v"], signal).expect(code).finish();
-        node.behave(Manner::Serves);
+        node.behave(Behaviour::Serves);
         let args: Vec<&str> = finish.split(' ').collect();
         run_at(&[&node], args).expect(0);
         assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
@@ -188,7 +188,7 @@ fn an_interrupted_write_prints_how_to_settle_it() {
 
 #[test]
 fn an_interrupted_read_leaves_nothing_to_settle() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let ran = interrupted(&node, &["get", "k"], Signal::SIGINT).expect(130);
     assert!(!ran.stderr.contains("finish safely"), "{ran:?}");
 }

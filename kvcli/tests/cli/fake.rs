@@ -21,7 +21,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 
 /// The behaviour of a fake node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Manner {
+pub(crate) enum Behaviour {
     /// Answers like the leader of a healthy cluster.
     Serves,
     /// Redirects clients to this leader.
@@ -55,7 +55,7 @@ pub(crate) struct Fake {
 }
 
 struct Shared {
-    manner: Manner,
+    manner: Behaviour,
     id: u64,
     members: Vec<(u64, String)>,
     unformed: bool,
@@ -96,14 +96,14 @@ struct OpenScan {
 
 impl Fake {
     /// A cluster of one node.
-    pub(crate) fn new(manner: Manner) -> Fake {
+    pub(crate) fn new(manner: Behaviour) -> Fake {
         let fake = Fake::listening("127.0.0.1:0".parse().expect("an address"), manner);
         fake.join(1, &[(1, fake.address.clone())]);
         fake
     }
 
     /// Three nodes that know each other.
-    pub(crate) fn cluster(manners: [Manner; 3]) -> [Fake; 3] {
+    pub(crate) fn cluster(manners: [Behaviour; 3]) -> [Fake; 3] {
         let fakes = manners.map(|manner| Fake::listening("127.0.0.1:0".parse().expect("an address"), manner));
         let members: Vec<(u64, String)> = (1..).zip(&fakes).map(|(id, fake)| (id, fake.address.clone())).collect();
         for (id, fake) in (1..).zip(&fakes) {
@@ -113,14 +113,14 @@ impl Fake {
     }
 
     /// A cluster of one node at this address.
-    pub(crate) fn at(address: SocketAddr, manner: Manner) -> Fake {
+    pub(crate) fn at(address: SocketAddr, manner: Behaviour) -> Fake {
         let fake = Fake::listening(address, manner);
         fake.join(1, &[(1, fake.address.clone())]);
         fake
     }
 
     /// Changes the behaviour.
-    pub(crate) fn behave(&self, manner: Manner) {
+    pub(crate) fn behave(&self, manner: Behaviour) {
         self.shared().manner = manner;
     }
 
@@ -209,7 +209,7 @@ impl Fake {
         shared.members = members.to_vec();
     }
 
-    fn listening(address: SocketAddr, manner: Manner) -> Fake {
+    fn listening(address: SocketAddr, manner: Behaviour) -> Fake {
         let listener = TcpListener::bind(address).expect("a listener");
         let address = listener.local_addr().expect("its address").to_string();
         let shared = Shared {
@@ -259,15 +259,15 @@ impl Fake {
                 let manner = self.shared().manner.clone();
                 let mut out = Vec::new();
                 match (frame.kind, manner) {
-                    (_, Manner::Silent) => {}
-                    (_, Manner::Garbage) => out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\n\r\n"),
-                    (Kind::Hello, Manner::Refuses(reason)) => {
+                    (_, Behaviour::Silent) => {}
+                    (_, Behaviour::Garbage) => out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\n\r\n"),
+                    (Kind::Hello, Behaviour::Refuses(reason)) => {
                         wire::encode_refused(&wire::Refused { reason, message: "this is cluster \x1b[31mred".into() }, &mut out);
                         stream.write_all(&out).ok()?;
                         return None;
                     }
                     (Kind::Hello, _) => wire::encode_welcome(&self.welcome(), &mut out),
-                    (_, Manner::Mute) => {
+                    (_, Behaviour::Mute) => {
                         self.shared().asked.push("unheard".into());
                     }
                     (_, manner) => {
@@ -275,13 +275,13 @@ impl Fake {
                         if request == Request::Members {
                             continue;
                         }
-                        if let (Manner::HoldsBack, Request::Write { command }) = (&manner, &request) {
+                        if let (Behaviour::HoldsBack, Request::Write { command }) = (&manner, &request) {
                             let mut shared = self.shared();
                             shared.held.push(command.to_vec());
                             shared.asked.push("held".into());
                             continue;
                         }
-                        if manner == Manner::FirstPages && matches!(request, Request::ScanNext { .. }) {
+                        if manner == Behaviour::FirstPages && matches!(request, Request::ScanNext { .. }) {
                             self.shared().asked.push("unheard".into());
                             continue;
                         }
@@ -310,24 +310,24 @@ impl Fake {
     }
 
     /// `None` ends the connection.
-    fn answer(&self, request: &Request<'_>, manner: &Manner) -> Option<Reply> {
+    fn answer(&self, request: &Request<'_>, manner: &Behaviour) -> Option<Reply> {
         let mut shared = self.shared();
         shared.asked.push(name_of(request));
         if matches!(request, Request::Status) {
             return Some(Reply::Status(Box::new(shared.status())));
         }
         match manner {
-            Manner::Answers(reply) => Some(reply.clone()),
-            Manner::Follows(leader) => {
+            Behaviour::Answers(reply) => Some(reply.clone()),
+            Behaviour::Follows(leader) => {
                 let client_addr = leader.clone().unwrap_or_default();
                 Some(Reply::NotLeader { leader: shared.leader(), client_addr })
             }
-            Manner::LosesAnswers(left) => {
-                shared.manner = if *left > 1 { Manner::LosesAnswers(left - 1) } else { Manner::Serves };
+            Behaviour::LosesAnswers(left) => {
+                shared.manner = if *left > 1 { Behaviour::LosesAnswers(left - 1) } else { Behaviour::Serves };
                 shared.serve(request);
                 None
             }
-            Manner::Forgets => {
+            Behaviour::Forgets => {
                 let reply = shared.serve(request);
                 shared.state.clear();
                 reply
@@ -340,7 +340,7 @@ impl Fake {
 impl Shared {
     fn leader(&self) -> Option<NodeId> {
         match &self.manner {
-            Manner::Follows(leader) => {
+            Behaviour::Follows(leader) => {
                 let leader = leader.as_ref()?;
                 self.members.iter().find(|(_, address)| address == leader).map(|(id, _)| NodeId(*id))
             }
@@ -369,7 +369,7 @@ impl Shared {
                 let reply = self.run(command);
                 self.served_until = self.served_until.map(|left| left - 1);
                 if self.served_until.take_if(|left| *left == 0).is_some() {
-                    self.manner = Manner::HoldsBack;
+                    self.manner = Behaviour::HoldsBack;
                 }
                 self.let_through_at = self.let_through_at.map(|left| left.saturating_sub(1));
                 self.let_through();

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
-use crate::fake::{Fake, Manner};
+use crate::fake::{Behaviour, Fake};
 use crate::program::{command, run, run_at};
 
 /// An address on which no process listens.
@@ -14,11 +14,11 @@ fn free_address() -> std::net::SocketAddr {
 
 #[test]
 fn a_useless_first_endpoint_does_not_matter() {
-    let leader = Fake::new(Manner::Serves);
-    let silent = Fake::new(Manner::Silent);
-    let follower = Fake::new(Manner::Follows(Some(leader.address.clone())));
-    let lost = Fake::new(Manner::Follows(None));
-    let garbage = Fake::new(Manner::Garbage);
+    let leader = Fake::new(Behaviour::Serves);
+    let silent = Fake::new(Behaviour::Silent);
+    let follower = Fake::new(Behaviour::Follows(Some(leader.address.clone())));
+    let lost = Fake::new(Behaviour::Follows(None));
+    let garbage = Fake::new(Behaviour::Garbage);
     let refusing = free_address().to_string();
     for first in ["no-such-host.invalid", &refusing, &silent.address, &follower.address, &lost.address, &garbage.address] {
         run(["--endpoints", &format!("{first},{}", leader.address), "put", first, "v"]).expect(0);
@@ -28,8 +28,8 @@ fn a_useless_first_endpoint_does_not_matter() {
 
 #[test]
 fn one_endpoint_is_enough_to_find_the_leader() {
-    let [leader, follower, _] = Fake::cluster([Manner::Serves, Manner::Follows(None), Manner::Silent]);
-    follower.behave(Manner::Follows(Some(leader.address.clone())));
+    let [leader, follower, _] = Fake::cluster([Behaviour::Serves, Behaviour::Follows(None), Behaviour::Silent]);
+    follower.behave(Behaviour::Follows(Some(leader.address.clone())));
     run_at(&[&follower], ["put", "k", "v"]).expect(0);
     assert_eq!(leader.value(b"k"), Some(b"v".to_vec()));
     assert!(follower.asked().is_empty(), "its greeting named the leader");
@@ -41,7 +41,7 @@ fn a_put_started_before_the_node_succeeds() {
     let put = command().args(["--endpoints", &address.to_string(), "put", "k", "v"]).spawn().unwrap();
     // sleeps because a put that is well under way is the situation, not something to wait for
     thread::sleep(Duration::from_millis(300));
-    let node = Fake::at(address, Manner::Serves);
+    let node = Fake::at(address, Behaviour::Serves);
     let output = put.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
@@ -49,7 +49,7 @@ fn a_put_started_before_the_node_succeeds() {
 
 #[test]
 fn one_put_is_one_request() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     assert_eq!(node.asked().len(), 1, "{:?}", node.asked());
 }
@@ -57,14 +57,14 @@ fn one_put_is_one_request() {
 #[test]
 fn ipv6_endpoints_work() {
     let Ok(address) = TcpListener::bind("[::1]:0").and_then(|listener| listener.local_addr()) else { return }; // no IPv6 here
-    let node = Fake::at(address, Manner::Serves);
+    let node = Fake::at(address, Behaviour::Serves);
     run(["--endpoints", &address.to_string(), "put", "k", "v"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
 }
 
 #[test]
 fn host_names_are_accepted_as_endpoints() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let port = node.address.rsplit(':').next().unwrap();
     run(["--endpoints", &format!("localhost:{port}"), "put", "k", "v"]).expect(0);
 }

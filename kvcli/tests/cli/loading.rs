@@ -8,8 +8,8 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command_at, run_at, run_reading, settle};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command_at, run_at, run_reading, settle};
 
 fn lines(count: usize) -> Vec<u8> {
     (0..count).map(|number| format!("key {number:04}\tvalue {number}\n")).collect::<String>().into_bytes()
@@ -22,13 +22,13 @@ fn writes(node: &Fake) -> usize {
 
 #[test]
 fn a_dump_can_be_loaded_and_gives_the_same_dump_again() {
-    let from = Fake::new(Manner::Serves);
+    let from = Fake::new(Behaviour::Serves);
     let odd: [(&[u8], &[u8]); 4] = [(b"{", b"}"), (b"a\tb", b"c"), (b"\xff\n", b"\n\xfe"), (b"crlf", b"line\r")];
     from.hold(odd.map(|(key, value)| (key.to_vec(), value.to_vec())));
     from.hold((0..=u8::MAX).map(|number| (vec![number, 0], vec![number; 3])));
     let dumped = run_at(&[&from], ["dump"]).expect(0).stdout;
     for mode in ["plain", "jsonl"] {
-        let to = Fake::new(Manner::Serves);
+        let to = Fake::new(Behaviour::Serves);
         let ran = run_reading(&[&to], &run_at(&[&from], ["dump", "-o", mode]).expect(0).stdout, ["load"]).expect(0);
         assert!(ran.stdout.is_empty() && ran.stderr.starts_with("260 lines in "), "{ran:?}");
         assert!(run_at(&[&to], ["dump"]).expect(0).stdout == dumped, "{mode}: another dump");
@@ -37,7 +37,7 @@ fn a_dump_can_be_loaded_and_gives_the_same_dump_again() {
 
 #[test]
 fn a_file_is_loaded_and_an_unreadable_one_is_a_local_error() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("lines");
     std::fs::write(&path, lines(3)).unwrap();
@@ -51,13 +51,13 @@ fn a_file_is_loaded_and_an_unreadable_one_is_a_local_error() {
 
 #[test]
 fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines() {
-    let node = Fake::new(Manner::HoldsBack);
+    let node = Fake::new(Behaviour::HoldsBack);
     let (file, dir) = ("mail,id\na@b,1\n\"x,y\",2\n", tempfile::tempdir().unwrap());
     let path = dir.path().join("users");
     std::fs::write(&path, file).unwrap();
     let args = ["--timeout", "300ms", "--namespace", "users", "load", "--csv", "id,mail", path.to_str().unwrap()];
     let ran = run_at(&[&node], args).expect(4);
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     settle(&node, &ran.finish()).expect(0);
     assert_eq!(run_at(&[&node], ["dump"]).expect(0).text(), "users/1\ta@b\nusers/2\tx,y\n");
     let etcd = br#"{"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}],"count":1}"#;
@@ -71,7 +71,7 @@ fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines
 
 #[test]
 fn a_byte_order_mark_is_skipped_and_utf_16_is_refused() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let ran = run_reading(&[&node], b"\xef\xbb\xbfalpha\t1\n", ["load"]).expect(0);
     assert!(ran.stderr.starts_with("skipped a byte order mark") && node.value(b"alpha") == Some(b"1".to_vec()), "{ran:?}");
     let ran = run_reading(&[&node], b"\xff\xfea\0\t\x001\0\n\0", ["load"]).expect(2);
@@ -81,17 +81,17 @@ fn a_byte_order_mark_is_skipped_and_utf_16_is_refused() {
 
 #[test]
 fn at_most_64_lines_are_in_flight_and_one_per_key() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     run_reading(&[&node], &lines(200), ["--timeout", "400ms", "load"]).expect(4);
     assert_eq!(node.asked().len(), 64);
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     run_reading(&[&node], b"a\t1\nb\t1\na\t2\nc\t1\n", ["--timeout", "400ms", "load"]).expect(4);
     assert_eq!(node.asked().len(), 2, "the second line of a waits for the first, and what is behind it too");
 }
 
 #[test]
 fn lines_with_the_same_key_keep_their_order() {
-    let node = Fake::new(Manner::LosesAnswers(5));
+    let node = Fake::new(Behaviour::LosesAnswers(5));
     let input: String = (0..50).map(|number| format!("k{}\t{number}\n", number % 3)).collect();
     run_reading(&[&node], input.as_bytes(), ["load"]).expect(0);
     let values: Vec<String> = (0..3).map(|key| String::from_utf8(node.value(format!("k{key}").as_bytes()).unwrap()).unwrap()).collect();
@@ -100,7 +100,7 @@ fn lines_with_the_same_key_keep_their_order() {
 
 #[test]
 fn a_bad_line_is_named_and_everything_before_it_is_done() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let input = [&lines(99)[..], b"no pair at all\n", &lines(3)].concat();
     let ran = run_reading(&[&node], &input, ["load"]).expect(2);
     assert_eq!(ran.stderr, "kvcli: line 100: no tab between key and value\n99 lines done, resume with --from-line 100\n");
@@ -115,7 +115,7 @@ fn a_bad_line_is_named_and_everything_before_it_is_done() {
 
 #[test]
 fn a_failed_load_is_resumed_where_it_ended() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     node.room_for(70);
     let ran = run_reading(&[&node], &lines(200), ["load"]).expect(3);
     assert!(ran.stderr.ends_with("\n70 lines done, resume with --from-line 71\n"), "{ran:?}");
@@ -130,7 +130,7 @@ fn a_failed_load_is_resumed_where_it_ended() {
 
 #[test]
 fn a_start_line_after_the_end_of_the_input_is_an_error() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_reading(&[&node], &lines(3), ["load", "--from-line", "4"]).expect(0);
     let ran = run_reading(&[&node], &lines(3), ["load", "--from-line", "5"]).expect(2);
     assert!(ran.stderr.contains("there are only 3 lines"), "{ran:?}");
@@ -140,7 +140,7 @@ fn a_start_line_after_the_end_of_the_input_is_an_error() {
 
 #[test]
 fn an_unknown_outcome_is_never_reported_as_not_done() {
-    let node = Fake::new(Manner::LosesAnswers(usize::MAX));
+    let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let ran = run_reading(&[&node], &lines(2), ["--timeout", "300ms", "load", "-o", "json"]).expect(4);
     assert_eq!(ran.error()["outcome"], "unknown");
     assert!(ran.error()["message"].as_str().unwrap().ends_with(" load --from-line 1"), "{ran:?}");
@@ -148,7 +148,7 @@ fn an_unknown_outcome_is_never_reported_as_not_done() {
 
 #[test]
 fn an_interrupted_load_reports_its_progress_even_from_a_slow_pipe() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let mut child = command_at(&[&node]).arg("load").stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let mut pipe = child.stdin.take().unwrap();
     // Lines are written as soon as they arrive, although the pipe stays open.
@@ -157,20 +157,20 @@ fn an_interrupted_load_reports_its_progress_even_from_a_slow_pipe() {
         // sleeps because what another thread has can only be polled
         thread::sleep(Duration::from_millis(1));
     }
-    node.behave(Manner::Mute);
+    node.behave(Behaviour::Mute);
     pipe.write_all(b"another\tline\n").unwrap();
     while !node.asked().contains(&"unheard".to_string()) {
         // sleeps because what another thread was asked can only be polled
         thread::sleep(Duration::from_millis(1));
     }
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();
-    let ran: Ran = Ran::from(child.wait_with_output().unwrap()).expect(130);
+    let ran: CommandOutput = CommandOutput::from(child.wait_with_output().unwrap()).expect(130);
     assert!(ran.stderr.contains("\n5 lines done; ") && ran.finish().ends_with(" load --from-line 6"), "{ran:?}");
 }
 
 #[test]
 fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     node.hold((0..9_u8).map(|key| (vec![key], b"a\tb\n".repeat(20_000))));
     let backup = run_at(&[&node], ["backup", "-"]).expect(0).stdout;
     let cases: [(&[u8], &str, &str); 19] = [
@@ -202,7 +202,7 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
 
 #[test]
 fn exports_are_recognised_and_what_they_lose_is_named() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let etcd = "{\n \"header\": {}, \"kvs\": [{\"key\": \"YQ==\", \"value\": \"MQ==\", \"lease\": 7}, {\"key\": \"Yg==\"}], \"count\": 2}";
     let consul = "[\n\t{\"key\": \"c\", \"flags\": 4, \"value\": \"Mw==\"},\n\t{\"key\": \"d/\", \"flags\": 0, \"value\": null}\n]\n";
     for (input, warning) in [(etcd, "1 keys, such as a, have a lease"), (consul, "1 keys, such as c, have flags")] {

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use nix::pty::{OpenptyResult, openpty};
 
-use crate::fake::{Fake, Manner};
+use crate::fake::{Behaviour, Fake};
 use crate::program::{command_at, run_at};
 
 /// What `kvcli` writes to a terminal, carriage returns taken out, and how it ends.
@@ -38,7 +38,7 @@ fn every_command_works_in_every_output_mode_or_refuses_it_before_it_starts() {
     ];
     for (command, expected) in walks {
         for (mode, begins) in ["table", "plain", "raw", "json", "jsonl"].into_iter().zip(expected) {
-            let node = Fake::new(Manner::Serves);
+            let node = Fake::new(Behaviour::Serves);
             run_at(&[&node], ["put", "k", "v\x01"]).expect(0);
             let before = node.asked().len();
             let args = [command, &["-o", mode]].concat();
@@ -60,7 +60,7 @@ fn every_command_works_in_every_output_mode_or_refuses_it_before_it_starts() {
 
 #[test]
 fn terminals_get_tables_and_pipes_get_raw_bytes() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let cases: [(&[&str], &str, &str); 5] = [
         (&["put", "k", "a\x1b\n"], "OK\n", ""),
         (&["append", "k", "b"], "OK\n", ""),
@@ -77,7 +77,7 @@ fn terminals_get_tables_and_pipes_get_raw_bytes() {
 
 #[test]
 fn the_reason_for_waiting_is_printed_only_on_a_terminal() {
-    let node = Fake::new(Manner::Follows(None));
+    let node = Fake::new(Behaviour::Follows(None));
     let args = ["--timeout", "1200ms", "get", "k"];
     let (code, text) = on_terminal(&node, &args);
     assert_eq!(code, Some(3));

@@ -1,11 +1,11 @@
 //! `--namespace`: every command reads and writes its own keys, and prints them without the name.
 
-use crate::fake::{Fake, Manner};
+use crate::fake::{Behaviour, Fake};
 use crate::program::{run_at, run_reading, settle};
 
 #[test]
 fn t73_a_key_in_two_namespaces_stays_two_keys() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for (namespace, value) in [("default", "1"), ("write", "2"), ("", "3")] {
         run_at(&[&node], ["--namespace", namespace, "put", "k", value]).expect(0);
     }
@@ -19,7 +19,7 @@ fn t73_a_key_in_two_namespaces_stays_two_keys() {
 /// Names that begin alike.
 #[test]
 fn a_scan_shows_no_keys_of_other_namespaces() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let names = ["a", "a-", "a0", "ab", "b"];
     for name in names {
         for key in ["b", "z", "/b"] {
@@ -41,7 +41,7 @@ fn a_scan_shows_no_keys_of_other_namespaces() {
 
 #[test]
 fn namespaces_can_be_nested_like_directories() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["--namespace", "users/old", "put", "ann", "1"]).expect(0);
     assert_eq!(run_at(&[&node], ["--namespace", "users/", "scan"]).expect(0).text(), "old/ann\t1\n");
     assert_eq!(run_at(&[&node], ["get", "users/old/ann"]).expect(0).text(), "1");
@@ -49,7 +49,7 @@ fn namespaces_can_be_nested_like_directories() {
 
 #[test]
 fn a_dump_of_one_namespace_is_loaded_into_another() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_reading(&[&node], b"k\tv\n{\"key\":\"a\\tb\",\"value\":\"w\"}\n", ["--namespace", "old", "load"]).expect(0);
     let dump = run_at(&[&node], ["--namespace", "old", "dump"]).expect(0).stdout;
     run_reading(&[&node], &dump, ["--namespace", "new", "load"]).expect(0);
@@ -58,7 +58,7 @@ fn a_dump_of_one_namespace_is_loaded_into_another() {
 
 #[test]
 fn a_shell_and_a_bench_stay_in_their_namespace() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let script = b"put k 1\n--namespace other put k 2\n--namespace '' put k 3\nget k\n";
     let mut command = crate::program::command_at(&[&node]);
     command.env("KVCLI_NAMESPACE", "mine").args(["shell"]);
@@ -72,18 +72,18 @@ fn a_shell_and_a_bench_stay_in_their_namespace() {
 
 #[test]
 fn a_write_is_settled_in_the_namespace_that_it_was_made_in() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let mut command = crate::program::command_at(&[&node]);
     command.env("KVCLI_NAMESPACE", "it's mine").args(["--timeout", "300ms", "append", "k", "v"]);
     let finish = crate::program::feed(command, b"").expect(4).finish();
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     settle(&node, &finish).expect(0);
     assert_eq!(node.keys(), [b"it's mine/k".to_vec()], "{finish}");
 }
 
 #[test]
 fn an_empty_key_is_refused_in_a_namespace_too() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for args in [&["put", "", "v"][..], &["get", ""], &["delete", ""], &["cas", "--absent", "", "v"]] {
         run_at(&[&node], [&["--namespace", "n"], args].concat()).expect(6);
     }

@@ -9,17 +9,17 @@ use crate::fake::Fake;
 
 /// Exit code and output of a run.
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct CommandOutput {
     /// `None`: a signal ended it.
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<u8>,
     pub(crate) stderr: String,
 }
 
-impl Ran {
+impl CommandOutput {
     /// Panics unless it ended with this code.
     #[track_caller]
-    pub(crate) fn expect(self, code: i32) -> Ran {
+    pub(crate) fn expect(self, code: i32) -> CommandOutput {
         assert_eq!(self.code, Some(code), "{self:?}");
         self
     }
@@ -41,9 +41,9 @@ impl Ran {
     }
 }
 
-impl From<Output> for Ran {
-    fn from(output: Output) -> Ran {
-        Ran { code: output.status.code(), stdout: output.stdout, stderr: String::from_utf8_lossy(&output.stderr).into_owned() }
+impl From<Output> for CommandOutput {
+    fn from(output: Output) -> CommandOutput {
+        CommandOutput { code: output.status.code(), stdout: output.stdout, stderr: String::from_utf8_lossy(&output.stderr).into_owned() }
     }
 }
 
@@ -58,12 +58,12 @@ pub(crate) fn command() -> Command {
 }
 
 /// With these arguments only.
-pub(crate) fn run<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Ran {
+pub(crate) fn run<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> CommandOutput {
     command().args(args).output().expect("kvcli runs").into()
 }
 
 /// Against these nodes, in this order.
-pub(crate) fn run_at<A: AsRef<OsStr>>(nodes: &[&Fake], args: impl IntoIterator<Item = A>) -> Ran {
+pub(crate) fn run_at<A: AsRef<OsStr>>(nodes: &[&Fake], args: impl IntoIterator<Item = A>) -> CommandOutput {
     command_at(nodes).args(args).output().expect("kvcli runs").into()
 }
 
@@ -76,13 +76,13 @@ pub(crate) fn command_at(nodes: &[&Fake]) -> Command {
 }
 
 /// With these bytes on standard input.
-pub(crate) fn run_reading<A: AsRef<OsStr>>(nodes: &[&Fake], stdin: &[u8], args: impl IntoIterator<Item = A>) -> Ran {
+pub(crate) fn run_reading<A: AsRef<OsStr>>(nodes: &[&Fake], stdin: &[u8], args: impl IntoIterator<Item = A>) -> CommandOutput {
     let mut command = command_at(nodes);
     command.args(args);
     feed(command, stdin)
 }
 
-pub(crate) fn feed(mut command: Command, stdin: &[u8]) -> Ran {
+pub(crate) fn feed(mut command: Command, stdin: &[u8]) -> CommandOutput {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
     let mut pipe = child.stdin.take().expect("a pipe");
     let bytes = stdin.to_vec();
@@ -95,12 +95,12 @@ pub(crate) fn feed(mut command: Command, stdin: &[u8]) -> Ran {
 }
 
 /// Runs the printed command in a shell, as a user would.
-pub(crate) fn settle(node: &Fake, finish: &str) -> Ran {
+pub(crate) fn settle(node: &Fake, finish: &str) -> CommandOutput {
     settle_reading(node, finish, b"")
 }
 
 /// As `settle`, with these bytes on standard input.
-pub(crate) fn settle_reading(node: &Fake, finish: &str, stdin: &[u8]) -> Ran {
+pub(crate) fn settle_reading(node: &Fake, finish: &str, stdin: &[u8]) -> CommandOutput {
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"))]);
     shell.env("KVCLI_ENDPOINTS", &node.address).env_remove("KVCLI_TIMEOUT").env_remove("KVCLI_OUTPUT");

@@ -10,11 +10,11 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command_at, run_at};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command_at, run_at};
 
 fn node_with(keys: &[&str]) -> Fake {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     node.hold(keys.iter().map(|key| (key.as_bytes().to_vec(), key.to_uppercase().into_bytes())));
     node
 }
@@ -43,7 +43,7 @@ fn a_scan_prints_the_requested_range_in_order_across_pages() {
 
 #[test]
 fn a_prefix_may_be_any_bytes() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     node.hold([b"\xfe\xff".to_vec(), b"\xff".to_vec(), b"\xff\xff1".to_vec()].map(|key| (key, b"v".to_vec())));
     let ran = run_at(&[&node], [OsStr::new("scan"), OsStr::from_bytes(b"\xff"), OsStr::new("-o"), OsStr::new("json")]).expect(0);
     let keys: Vec<String> =
@@ -70,7 +70,7 @@ fn a_scan_that_is_lost_midway_reports_its_progress() {
 
 #[test]
 fn a_scan_whose_first_page_is_lost_restarts_on_another_node() {
-    let [first, second, _] = Fake::cluster([Manner::Serves, Manner::Serves, Manner::Serves]);
+    let [first, second, _] = Fake::cluster([Behaviour::Serves, Behaviour::Serves, Behaviour::Serves]);
     first.hold([(b"k".to_vec(), b"old".to_vec())]);
     first.lose_scans_after(0);
     second.hold([(b"k".to_vec(), b"v".to_vec())]);
@@ -83,13 +83,13 @@ fn a_closed_pipe_ends_a_scan_with_141_and_no_message() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let child = command_at(&[&node]).arg("scan").stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
-    let ran: Ran = child.wait_with_output().unwrap().into();
+    let ran: CommandOutput = child.wait_with_output().unwrap().into();
     assert_eq!(ran.expect(141).stderr, "");
 }
 
 #[test]
 fn a_stale_read_needs_no_leader_and_reports_its_maximum_age() {
-    let [follower, _, _] = Fake::cluster([Manner::Serves, Manner::Silent, Manner::Silent]);
+    let [follower, _, _] = Fake::cluster([Behaviour::Serves, Behaviour::Silent, Behaviour::Silent]);
     follower.hold([(b"k".to_vec(), b"v".to_vec())]);
     let ran = run_at(&[&follower], ["get", "--stale", "k"]).expect(0);
     assert_eq!(
@@ -109,7 +109,7 @@ fn a_stale_read_needs_no_leader_and_reports_its_maximum_age() {
 #[test]
 fn a_scan_without_its_next_page_ends_at_the_timeout_or_on_ctrl_c() {
     let node = node_with(&["a", "b", "c"]);
-    node.behave(Manner::FirstPages);
+    node.behave(Behaviour::FirstPages);
     let ran = run_at(&[&node], ["--timeout", "300ms", "scan"]).expect(3);
     assert!(ran.text() == "a\tA\nb\tB\n" && ran.stderr.contains("2 keys, the last is b") && ran.stderr.contains("no reply"), "{ran:?}");
 
@@ -127,6 +127,6 @@ fn a_scan_without_its_next_page_ends_at_the_timeout_or_on_ctrl_c() {
         thread::sleep(Duration::from_millis(1));
     }
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();
-    let ran = Ran::from(child.wait_with_output().unwrap()).expect(130);
+    let ran = CommandOutput::from(child.wait_with_output().unwrap()).expect(130);
     assert_eq!((ran.stdout.len(), ran.stderr.as_str()), (0, ""));
 }

@@ -9,8 +9,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wire::{RefusedReason, RejectedReason, Reply};
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command_at, run_at, run_reading, settle, settle_reading};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command_at, run_at, run_reading, settle, settle_reading};
 
 /// Keys repeat, and each key's last line is its last value.
 const INPUT: &[u8] = b"a\t1\nb\t1\nc\t1\na\t2\nb\t2\nd\t1\n";
@@ -25,11 +25,11 @@ fn loaded() -> String {
 }
 
 /// The lines of `a`, `b` and `c` are sent and get no reply; later ones wait.
-fn held_back() -> (Fake, Ran) {
-    let node = Fake::new(Manner::HoldsBack);
+fn held_back() -> (Fake, CommandOutput) {
+    let node = Fake::new(Behaviour::HoldsBack);
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "load"]).expect(4);
     assert_eq!(node.asked().iter().filter(|asked| *asked == "held").count(), 3);
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     (node, ran)
 }
 
@@ -59,7 +59,7 @@ fn without_the_token_a_delayed_write_takes_effect() {
 
 #[test]
 fn the_resume_command_names_the_file_and_the_endpoints_and_can_be_repeated() {
-    let node = Fake::new(Manner::HoldsBack);
+    let node = Fake::new(Behaviour::HoldsBack);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("it's a file");
     std::fs::write(&path, INPUT).unwrap();
@@ -69,9 +69,9 @@ fn the_resume_command_names_the_file_and_the_endpoints_and_can_be_repeated() {
     let finish = ran.finish();
     assert!(finish.contains(&format!(" --endpoints {} load '", node.address)) && finish.ends_with("' --from-line 1"), "{finish}");
     assert!(ran.stderr.contains("\n0 lines done\n"), "{ran:?}");
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     for _ in 0..2 {
-        settle(&Fake::new(Manner::Silent), &finish).expect(0);
+        settle(&Fake::new(Behaviour::Silent), &finish).expect(0);
         assert_eq!(dump(&node), loaded());
     }
     node.let_through_after(0);
@@ -80,11 +80,11 @@ fn the_resume_command_names_the_file_and_the_endpoints_and_can_be_repeated() {
 
 #[test]
 fn the_resume_command_accepts_a_file_name_that_looks_like_an_option() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("-lines"), INPUT).unwrap();
     let mut command = command_at(&[&node]);
-    let ran: Ran = command.current_dir(&dir).args(["--timeout", "300ms", "load", "--", "-lines"]).output().unwrap().into();
+    let ran: CommandOutput = command.current_dir(&dir).args(["--timeout", "300ms", "load", "--", "-lines"]).output().unwrap().into();
     assert!(ran.finish().ends_with(" load ./-lines --from-line 1"), "{ran:?}");
 }
 
@@ -92,12 +92,12 @@ fn the_resume_command_accepts_a_file_name_that_looks_like_an_option() {
 fn a_resumed_load_waits_for_the_reply_to_its_first_line() {
     let (node, ran) = held_back();
     let sent = |node: &Fake| node.asked().iter().filter(|asked| *asked == "held").count();
-    node.behave(Manner::HoldsBack);
+    node.behave(Behaviour::HoldsBack);
     let before = sent(&node);
     let again = settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
     assert_eq!(sent(&node) - before, 1);
     assert_eq!(again.finish(), ran.finish(), "nothing has changed: the same command is still good");
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     node.let_through_after(1);
     settle_reading(&node, &again.finish(), INPUT).expect(0);
     // The three late writes of the first load have no effect: the first one is the same write as the resumed line, and gets the same reply.
@@ -108,7 +108,7 @@ fn a_resumed_load_waits_for_the_reply_to_its_first_line() {
 fn an_interrupt_before_the_first_reply_prints_the_same_resume_command() {
     let (node, ran) = held_back();
     let finish = ran.finish();
-    node.behave(Manner::Mute);
+    node.behave(Behaviour::Mute);
     let mut command = command_at(&[&node]);
     command.args(["load", "--from-line", "1", "--resume", finish.split(' ').nth(1).unwrap()]);
     let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
@@ -118,9 +118,9 @@ fn an_interrupt_before_the_first_reply_prints_the_same_resume_command() {
         thread::sleep(Duration::from_millis(1));
     }
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();
-    let again: Ran = Ran::from(child.wait_with_output().unwrap()).expect(130);
+    let again: CommandOutput = CommandOutput::from(child.wait_with_output().unwrap()).expect(130);
     assert_eq!(again.finish(), finish);
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     settle_reading(&node, &finish, INPUT).expect(0);
     node.let_through_after(0);
     assert_eq!((dump(&node), refused_late(&node)), (loaded(), 3));
@@ -139,7 +139,7 @@ fn a_resumed_load_that_is_interrupted_prints_a_new_token() {
     let again = settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
     let (first, second) = (ran.finish(), again.finish());
     assert!(first.split(' ').nth(1) != second.split(' ').nth(1) && second.ends_with(" load --from-line 3"), "{second}");
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     settle_reading(&node, &second, INPUT).expect(0);
     node.let_through_after(0);
     assert_eq!(dump(&node), loaded());
@@ -169,28 +169,28 @@ fn the_token_is_valid_only_for_its_line_input_and_cluster() {
     let ran = run_at(&[&node], ["--resume", token, "put", "a", "1"]).expect(2);
     assert!(ran.stderr.contains("continues a load"), "{ran:?}");
     assert_eq!(dump(&node), "", "nothing was done");
-    node.behave(Manner::Refuses(RefusedReason::WrongCluster));
+    node.behave(Behaviour::Refuses(RefusedReason::WrongCluster));
     let refused = settle_reading(&node, &finish, INPUT).expect(5);
     assert_eq!(refused.finish(), finish, "the token is still valid");
-    node.behave(Manner::Mute);
+    node.behave(Behaviour::Mute);
     let of_a_put = run_at(&[&node], ["--timeout", "300ms", "put", "a", "1"]).expect(4).finish();
     let of_a_put = of_a_put.split(' ').nth(1).unwrap().to_string();
     let ran = run_reading(&[&node], INPUT, ["--resume", &of_a_put, "load"]).expect(2);
     assert!(ran.stderr.contains("settles one write"), "{ran:?}");
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     settle_reading(&node, &finish, INPUT).expect(0);
     assert_eq!(dump(&node), loaded());
 }
 
 #[test]
 fn the_error_document_has_the_token() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "-o", "json", "load"]).expect(4);
     let error = ran.error();
     let (message, token) = (error["message"].as_str().unwrap(), error["resume"].as_str().unwrap());
     assert!(message.ends_with(&format!("0 lines done, finish safely with: kvcli --resume {token} load --from-line 1")), "{message}");
     assert_eq!(error["outcome"], "unknown");
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     run_reading(&[&node], INPUT, ["load", "--resume", token, "--from-line", "1"]).expect(0);
     assert_eq!(dump(&node), loaded());
 }

@@ -2,12 +2,12 @@
 
 use wire::{RefusedReason, Reply};
 
-use crate::fake::{Fake, Manner};
+use crate::fake::{Behaviour, Fake};
 use crate::program::{run_at, run_reading, settle};
 
 #[test]
 fn after_a_lost_reply_a_write_is_retried_within_the_call() {
-    let node = Fake::new(Manner::LosesAnswers(3));
+    let node = Fake::new(Behaviour::LosesAnswers(3));
     run_at(&[&node], ["append", "k", "v"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()), "once");
     let asked = node.asked();
@@ -16,10 +16,10 @@ fn after_a_lost_reply_a_write_is_retried_within_the_call() {
 
 #[test]
 fn a_write_that_took_effect_is_settled_without_a_second_effect() {
-    let node = Fake::new(Manner::LosesAnswers(usize::MAX));
+    let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
     let finish = run_at(&[&node], ["--timeout", "300ms", "append", "k", "v"]).expect(4).finish();
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     for _ in 0..2 {
         settle(&node, &finish).expect(0);
         assert_eq!(node.value(b"k"), Some(b"v".to_vec()), "once in all");
@@ -28,10 +28,10 @@ fn a_write_that_took_effect_is_settled_without_a_second_effect() {
 
 #[test]
 fn a_write_that_did_not_take_effect_is_done_once_by_the_resume_command() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "append", "k", "it's -odd"]).expect(4).finish();
     assert_eq!(node.value(b"k"), None);
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     for _ in 0..2 {
         settle(&node, &finish).expect(0);
         assert_eq!(node.value(b"k"), Some(b"it's -odd".to_vec()), "{finish}");
@@ -40,23 +40,23 @@ fn a_write_that_did_not_take_effect_is_done_once_by_the_resume_command() {
 
 #[test]
 fn the_resume_command_contains_the_value_from_the_pipe_and_the_endpoints() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let endpoints = format!("--endpoints={}", node.address);
     let args = [endpoints.as_str(), "--timeout", "300ms", "append", "k", "-"];
     let finish = run_reading(&[], b"a\tb'\n\xff", args).expect(4).finish();
     assert!(finish.contains(&format!("--endpoints {}", node.address)), "{finish}");
-    node.behave(Manner::Serves);
-    settle(&Fake::new(Manner::Silent), &finish).expect(0);
+    node.behave(Behaviour::Serves);
+    settle(&Fake::new(Behaviour::Silent), &finish).expect(0);
     assert_eq!(node.value(b"k"), Some(b"a\tb'\n\xff".to_vec()));
 }
 
 #[test]
 fn a_deletion_is_settled_too() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
-    node.behave(Manner::LosesAnswers(usize::MAX));
+    node.behave(Behaviour::LosesAnswers(usize::MAX));
     let finish = run_at(&[&node], ["--timeout", "300ms", "delete", "--must-exist", "k"]).expect(4).finish();
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "another"]).expect(0);
     settle(&node, &finish).expect(0);
     assert_eq!(node.value(b"k"), Some(b"another".to_vec()), "what came later stays");
@@ -64,10 +64,10 @@ fn a_deletion_is_settled_too() {
 
 #[test]
 fn a_token_settles_no_other_write() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
     let token = finish.split(' ').nth(1).unwrap();
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     for other in [&["put", "k", "w"][..], &["put", "j", "v"], &["append", "k", "v"], &["delete", "k"]] {
         run_at(&[&node], [&["--resume", token], other].concat()).expect(2);
     }
@@ -79,20 +79,20 @@ fn a_token_settles_no_other_write() {
 
 #[test]
 fn another_cluster_refuses_a_token_and_it_stays_valid() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
-    node.behave(Manner::Refuses(RefusedReason::WrongCluster));
+    node.behave(Behaviour::Refuses(RefusedReason::WrongCluster));
     let refused = settle(&node, &finish).expect(5);
     assert_eq!(refused.finish(), finish);
-    node.behave(Manner::Serves);
+    node.behave(Behaviour::Serves);
     settle(&node, &finish).expect(0);
 }
 
 #[test]
 fn after_an_eviction_a_write_stays_unknown_and_no_resume_command_is_printed() {
-    let node = Fake::new(Manner::Mute);
+    let node = Fake::new(Behaviour::Mute);
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
-    node.behave(Manner::Answers(Reply::SessionExpired));
+    node.behave(Behaviour::Answers(Reply::SessionExpired));
     let ran = settle(&node, &finish).expect(4);
     assert!(!ran.stderr.contains("finish safely") && ran.stderr.contains("look at the key"), "{ran:?}");
 }

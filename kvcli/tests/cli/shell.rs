@@ -7,16 +7,16 @@ use std::os::unix::fs::PermissionsExt;
 use nix::pty::{OpenptyResult, openpty};
 use wire::Reply;
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command, command_at, run_at, run_reading};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command, command_at, run_at, run_reading};
 
-fn script(node: &Fake, lines: &str) -> Ran {
+fn script(node: &Fake, lines: &str) -> CommandOutput {
     run_reading(&[node], lines.as_bytes(), ["shell"])
 }
 
 #[test]
 fn lines_are_commands_with_the_quoting_of_sh() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let lines = "# a comment\n\n  put 'a key' \"a value\"\nkvcli append 'a key' \\ more\nget 'a key' -o plain\nget 'a key'";
     let ran = script(&node, lines).expect(0);
     assert_eq!((ran.text().as_str(), ran.stderr.as_str()), ("a value more\na value more", ""), "the last line needs no end");
@@ -24,7 +24,7 @@ fn lines_are_commands_with_the_quoting_of_sh() {
 
 #[test]
 fn a_byte_order_mark_is_not_part_of_the_first_command() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let ran = run_reading(&[&node], b"\xef\xbb\xbfput k v\n", ["shell"]).expect(0);
     assert!(ran.stderr.starts_with("skipped a byte order mark") && node.value(b"k") == Some(b"v".to_vec()), "{ran:?}");
     assert!(run_reading(&[&node], b"\xff\xfep\0u\0", ["shell"]).expect(2).stderr.contains("UTF-16"));
@@ -32,7 +32,7 @@ fn a_byte_order_mark_is_not_part_of_the_first_command() {
 
 #[test]
 fn all_writes_of_a_shell_use_one_session() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     script(&node, "put a 1\nput b 2\nget a\nappend a 3\n").expect(0);
     let asked = node.asked();
     let writes: Vec<(&str, &str)> = asked.iter().filter_map(|asked| asked.strip_prefix("write ")?.split_once(' ')).collect();
@@ -42,7 +42,7 @@ fn all_writes_of_a_shell_use_one_session() {
 
 #[test]
 fn a_script_continues_after_exit_code_1_and_ends_with_0() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let ran = script(&node, "get nothing\ndelete --must-exist nothing\nput k v\n").expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));
     assert_eq!(ran.stderr.matches("no such key: nothing").count(), 2, "{ran:?}");
@@ -50,7 +50,7 @@ fn a_script_continues_after_exit_code_1_and_ends_with_0() {
 
 #[test]
 fn a_script_ends_with_the_first_code_above_1() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for (bad, code) in [
         ("no-such-command", 2),
         ("put", 2),
@@ -64,14 +64,14 @@ fn a_script_ends_with_the_first_code_above_1() {
         let ran = script(&node, &format!("get nothing\n{bad}\nput after {code}\n")).expect(code);
         assert!(!ran.stderr.is_empty() && node.value(b"after").is_none(), "{bad}: {ran:?}");
     }
-    node.behave(Manner::Answers(Reply::LeadershipLost));
+    node.behave(Behaviour::Answers(Reply::LeadershipLost));
     let ran = script(&node, "--timeout 300ms put k v\nput after v\n").expect(4);
     assert!(ran.finish().contains(" put k v"), "{ran:?}");
 }
 
 #[test]
 fn a_script_on_standard_input_is_not_read_as_a_value() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for line in ["put k -", "append k -", "cas k --absent -", "load", "load -"] {
         let ran = script(&node, &format!("{line}\nput after v\n")).expect(2);
         assert!(ran.stderr.contains("standard input is the script") && node.asked().is_empty(), "{ran:?}");
@@ -82,7 +82,7 @@ fn a_script_on_standard_input_is_not_read_as_a_value() {
 
 #[test]
 fn options_of_the_shell_apply_to_every_line_without_its_own() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let ran = run_reading(&[&node], b"put k v\nget k\nget k -o raw\nget nothing\nno-such-command\n", ["shell", "-o", "json"]).expect(2);
     assert_eq!(
         ran.text(),
@@ -94,7 +94,7 @@ fn options_of_the_shell_apply_to_every_line_without_its_own() {
 
 #[test]
 fn help_is_printed_and_the_script_continues() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let ran = script(&node, "help\nhelp append\nget --help\nput k v\nexit\nput after v\n").expect(0);
     assert!(ran.text().contains("Exit codes:") && ran.text().contains("Append VALUE to the value"), "{ran:?}");
     assert_eq!((node.value(b"k"), node.value(b"after")), (Some(b"v".to_vec()), None));
@@ -102,14 +102,14 @@ fn help_is_printed_and_the_script_continues() {
 
 #[test]
 fn a_shell_connects_only_for_its_first_command() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["shell"]).expect(0);
     assert!(node.asked().is_empty());
 }
 
 #[test]
 fn on_a_terminal_there_are_completion_exit_codes_and_a_history() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let home = tempfile::tempdir().unwrap();
     let OpenptyResult { master, slave } = openpty(None, None).expect("a terminal");
     let mut shell = command_at(&[&node]);
@@ -161,7 +161,7 @@ fn on_a_terminal_there_are_completion_exit_codes_and_a_history() {
 
 #[test]
 fn a_closed_pipe_ends_a_shell_silently() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     script(&node, "put k v\n").expect(0);
     let (reader, writer) = nix::unistd::pipe().unwrap();
     drop(reader);
@@ -170,6 +170,6 @@ fn a_closed_pipe_ends_a_shell_silently() {
     std::fs::write(&path, "get k\nput after v\n").unwrap();
     let mut shell = command();
     shell.args(["--endpoints", &node.address, "shell"]).stdin(File::open(&path).unwrap()).stdout(writer);
-    let ran = Ran::from(shell.output().unwrap()).expect(141);
+    let ran = CommandOutput::from(shell.output().unwrap()).expect(141);
     assert!(ran.stderr.is_empty() && node.value(b"after").is_none(), "{ran:?}");
 }

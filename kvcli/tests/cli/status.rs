@@ -7,22 +7,22 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wire::Reply;
 
-use crate::fake::{Fake, Manner};
-use crate::program::{Ran, command, command_at, run, run_at};
+use crate::fake::{Behaviour, Fake};
+use crate::program::{CommandOutput, command, command_at, run, run_at};
 
-fn follows(leader: &Fake) -> Manner {
-    Manner::Follows(Some(leader.address.clone()))
+fn follows(leader: &Fake) -> Behaviour {
+    Behaviour::Follows(Some(leader.address.clone()))
 }
 
 /// n1 leads.
 fn cluster() -> [Fake; 3] {
-    let [n1, n2, n3] = Fake::cluster([Manner::Serves, Manner::Silent, Manner::Silent]);
+    let [n1, n2, n3] = Fake::cluster([Behaviour::Serves, Behaviour::Silent, Behaviour::Silent]);
     n2.behave(follows(&n1));
     n3.behave(follows(&n1));
     [n1, n2, n3]
 }
 
-fn verdict(ran: &Ran) -> String {
+fn verdict(ran: &CommandOutput) -> String {
     let status: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"));
     status["verdict"].as_str().unwrap().to_string()
 }
@@ -41,7 +41,7 @@ fn every_member_is_found_from_one_endpoint() {
 #[test]
 fn a_member_that_does_not_answer_has_a_row_with_the_reason() {
     let [n1, _, n3] = cluster();
-    n3.behave(Manner::Silent);
+    n3.behave(Behaviour::Silent);
     let ran = run_at(&[&n1], ["status"]).expect(1);
     assert!(ran.text().starts_with("degraded: 2/3 voters, leader n1, term 3, can lose 0\n"), "{ran:?}");
     assert!(ran.text().lines().any(|line| line.contains(&n3.address) && line.contains("says nothing")), "{ran:?}");
@@ -55,12 +55,12 @@ fn a_member_that_does_not_answer_has_a_row_with_the_reason() {
 #[test]
 fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
     let [n1, n2, n3] = cluster();
-    n2.behave(Manner::Silent);
-    n3.behave(Manner::Silent);
-    n1.behave(Manner::Answers(wire::Reply::NotLeader { leader: None, client_addr: String::new() })); // it can confirm no read
+    n2.behave(Behaviour::Silent);
+    n3.behave(Behaviour::Silent);
+    n1.behave(Behaviour::Answers(wire::Reply::NotLeader { leader: None, client_addr: String::new() })); // it can confirm no read
     assert_eq!(verdict(&run_at(&[&n1], ["status", "-o", "json"]).expect(1)), "no-quorum");
     for node in [&n1, &n2, &n3] {
-        node.behave(Manner::Follows(None));
+        node.behave(Behaviour::Follows(None));
     }
     assert_eq!(verdict(&run_at(&[&n1], ["status", "-o", "jsonl"]).expect(1)), "no-quorum");
 }
@@ -68,7 +68,7 @@ fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
 #[test]
 fn a_cluster_that_was_never_complete_is_forming() {
     let [n1, n2, n3] = cluster();
-    n3.behave(Manner::Silent);
+    n3.behave(Behaviour::Silent);
     for node in [&n1, &n2] {
         node.unform();
     }
@@ -88,21 +88,21 @@ fn without_a_reachable_node_status_is_not_done() {
 #[test]
 fn wait_ends_when_a_leader_serves() {
     let [n1, _, n3] = cluster();
-    n3.behave(Manner::Silent);
+    n3.behave(Behaviour::Silent);
     run_at(&[&n1], ["wait"]).expect(0);
-    n1.behave(Manner::Answers(Reply::NotLeader { leader: None, client_addr: String::new() }));
+    n1.behave(Behaviour::Answers(Reply::NotLeader { leader: None, client_addr: String::new() }));
     let waiting = command_at(&[&n1]).args(["wait", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
     while !n1.asked().iter().any(|asked| asked == "get") {
         std::thread::yield_now();
     }
-    n1.behave(Manner::Serves);
-    let ran: Ran = Ran::from(waiting.wait_with_output().unwrap()).expect(0);
+    n1.behave(Behaviour::Serves);
+    let ran: CommandOutput = CommandOutput::from(waiting.wait_with_output().unwrap()).expect(0);
     assert!(ran.text().contains("\"leader\":\"n1\""), "{ran:?}");
 }
 
 #[test]
 fn wait_without_a_reachable_node_ends_at_the_timeout() {
-    let node = Fake::new(Manner::Follows(None));
+    let node = Fake::new(Behaviour::Follows(None));
     run_at(&[&node], ["wait", "--timeout", "300ms"]).expect(3);
     run(["--endpoints", "127.0.0.1:1", "wait", "--timeout", "300ms"]).expect(3);
 }
@@ -117,7 +117,7 @@ fn wait_all_needs_every_member_running_and_caught_up() {
     run_at(&[&n1], ["status"]).expect(1);
     n3.apply_to(10);
     run_at(&[&n1], ["wait", "--all", "--timeout", "10s"]).expect(0);
-    n3.behave(Manner::Silent);
+    n3.behave(Behaviour::Silent);
     let ran = run_at(&[&n1], ["wait", "--all", "--timeout", "1s"]).expect(3);
     assert!(ran.stderr.contains(&n3.address), "{ran:?}");
 }
@@ -133,13 +133,13 @@ fn a_watch_prints_the_status_every_second_until_ctrl_c() {
     };
     assert_eq!(next_verdict(), "healthy");
     for node in [&n1, &n2, &n3] {
-        node.behave(Manner::Follows(None));
+        node.behave(Behaviour::Follows(None));
     }
     while next_verdict() != "no-quorum" {}
     for node in [&n2, &n3] {
         node.behave(follows(&n1));
     }
-    n1.behave(Manner::Serves);
+    n1.behave(Behaviour::Serves);
     while next_verdict() != "healthy" {}
     kill(Pid::from_raw(i32::try_from(watching.id()).unwrap()), Signal::SIGINT).unwrap();
     assert_eq!(watching.wait().unwrap().code(), Some(130));

@@ -6,12 +6,12 @@ use std::process::Command;
 
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
-use crate::fake::{Fake, Manner};
+use crate::fake::{Behaviour, Fake};
 use crate::program::{run_at, run_reading};
 
 #[test]
 fn a_value_on_the_command_line_is_literal() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for value in ["v", "", "-1", "-x", "--unknown", "two words", "\u{fe0f}", "a\tb\n"] {
         run_at(&[&node], ["put", "k", value]).expect(0);
         assert_eq!(run_at(&[&node], ["get", "k"]).expect(0).text(), value);
@@ -24,7 +24,7 @@ fn a_value_on_the_command_line_is_literal() {
 
 #[test]
 fn a_value_that_looks_like_an_option_is_stored_or_refused() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let lines: [&[&str]; 4] = [&["put", "k"], &["append", "k"], &["cas", "k", "--expect", "old"], &["cas", "--absent", "new"]];
     for line in lines {
         for value in [
@@ -62,7 +62,7 @@ fn a_value_that_looks_like_an_option_is_stored_or_refused() {
 
 #[test]
 fn keys_and_values_may_be_any_bytes() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let key = OsStr::from_bytes(b"\xff\x01\n key");
     let value = OsStr::from_bytes(b"\xfe\x80value\x1b");
     run_at(&[&node], [OsStr::new("put"), key, value]).expect(0);
@@ -71,7 +71,7 @@ fn keys_and_values_may_be_any_bytes() {
 
 #[test]
 fn all_bytes_of_standard_input_are_the_value() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let all: Vec<u8> = (0..=255).collect();
     for args in [&["put", "--", "k", "-"][..], &["put", "k", "-"]] {
         run_reading(&[&node], &all, args).expect(0);
@@ -85,7 +85,7 @@ fn all_bytes_of_standard_input_are_the_value() {
 
 #[test]
 fn a_file_can_be_the_value_and_an_unreadable_one_is_a_local_error() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a file");
     std::fs::write(&path, b"from\0file\n").unwrap();
@@ -100,7 +100,7 @@ fn a_file_can_be_the_value_and_an_unreadable_one_is_a_local_error() {
 
 #[test]
 fn limits_are_exact_to_the_byte() {
-    let node = Fake::new(Manner::Serves);
+    let node = Fake::new(Behaviour::Serves);
     for (len, code) in [(VALUE_LEN_MAX - 1, 0), (VALUE_LEN_MAX, 0), (VALUE_LEN_MAX + 1, 6)] {
         let ran = run_reading(&[&node], &vec![b'x'; len], ["put", "k", "-"]).expect(code);
         assert_eq!(ran.stderr.contains("1048576"), code == 6, "the limit is named: {ran:?}");

@@ -64,8 +64,8 @@ impl Node {
 
     /// Gives raft the inputs that have waited, and takes what it wants sent and saved.
     fn take_ready(&mut self) -> Result<Ready, NodeError> {
-        if let Some(token) = self.replica.store.poll_saved()? {
-            self.saved(token);
+        if let Some(id) = self.replica.store.poll_saved()? {
+            self.saved(id);
         }
         self.release_parked();
         self.start_reads();
@@ -100,15 +100,15 @@ impl Node {
         if self.replica.store.save(save)? == SaveStatus::Pending {
             return Ok(0);
         }
-        self.saved(save.token);
+        self.saved(save.id);
         Ok(self.replica.store.last_sync_us())
     }
 
-    fn saved(&mut self, token: raft::SaveToken) {
+    fn saved(&mut self, id: raft::SaveId) {
         let sync_us = self.replica.store.last_sync_us();
         self.counters.syncs_us += sync_us;
         self.counters.synced(sync_us, self.replica.clock.now_us);
-        self.replica.saved(token);
+        self.replica.saved(id);
         self.role_may_have_changed();
         // The messages that came during the sync are not handled yet. If there are other voters, they may have elected a leader.
         if sync_us > self.replica.config.election_us() && self.replica.raft.is_leader() && !self.replica.is_sole_voter() {

@@ -19,7 +19,7 @@ use data::{Recovered, Recycling, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
 use incoming_snapshot::SnapshotReceiver;
-use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft, SaveToken};
+use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft, SaveId};
 use repair::Repairs;
 use send_snapshot::SnapshotSender;
 use take_snapshot::OwnSnapshot;
@@ -313,10 +313,10 @@ impl Replica {
         self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
     }
 
-    pub(crate) fn saved(&mut self, token: SaveToken) {
+    pub(crate) fn saved(&mut self, id: SaveId) {
         self.idle_ticks = None;
         self.pace_snapshot();
-        self.raft.saved(token);
+        self.raft.saved(id);
         self.last_save_us = self.store.last_sync_us();
     }
 

@@ -85,7 +85,7 @@ pub enum Change {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteResult {
-    Ran(Written),
+    CommandOutput(Written),
     /// It had run before, with this result.
     Repeated(Written),
     /// A client has claimed a key for its cache, so it did not run. The same call may run later.
@@ -217,7 +217,7 @@ impl State {
             self.keyspace.set_holder(index, op, Holder { user: author.user.to_owned(), host: author.host.to_owned(), since_ms: time_ms });
         }
         match admission {
-            Admission::Run => written.map(WriteResult::Ran),
+            Admission::Run => written.map(WriteResult::CommandOutput),
             Admission::Repeated(written) => Some(WriteResult::Repeated(written)),
             Admission::Expired => Some(WriteResult::SessionExpired),
             Admission::OutOfWindow | Admission::Foreign => Some(WriteResult::OutOfWindow),
@@ -314,7 +314,7 @@ mod tests {
         let seq = COUNT as u64 + 1;
         apply(seq, Op::Put { key: b"many0", value: b"stays" });
         let (slices, change, left) = apply(seq + 1, Op::DeletePrefix { prefix: b"many/" });
-        let Change::Write(_, WriteResult::Ran(written)) = change else { panic!("{change:?}") };
+        let Change::Write(_, WriteResult::CommandOutput(written)) = change else { panic!("{change:?}") };
         assert_eq!((slices, written.outcome, left), (3, WriteOutcome::DeletedMany(COUNT as u64), 1));
     }
 

@@ -12,7 +12,7 @@ const ME: ClientId = ClientId(1);
 const TICK_US: u64 = 10_000;
 
 /// The only node of its cluster. A single voter need not wait for others: every request is answered before `request` returns.
-struct Alone {
+struct SingleNode {
     identity: Identity,
     disk: FakeDisk,
     running: Node,
@@ -42,15 +42,15 @@ impl Outbox for Replies {
     }
 }
 
-impl Alone {
-    fn new() -> Alone {
+impl SingleNode {
+    fn new() -> SingleNode {
         let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
         let mut disk = FakeDisk::new();
-        data::init(&mut disk, &identity, &node::first_entry(&members)).expect("an empty disk takes a node");
+        data::init(&mut disk, &identity, &node::first_entry(&members)).expect("init succeeds on an empty disk");
         let running = start(&identity, &disk, 1, 0);
-        let mut alone = Alone { identity, disk, running, incarnation: 1, now_us: 0, seq: 0 };
+        let mut alone = SingleNode { identity, disk, running, incarnation: 1, now_us: 0, seq: 0 };
         alone.serve();
         alone
     }
@@ -131,8 +131,8 @@ impl Alone {
         self.running.state().get(key).map(|value| value.value)
     }
 
-    fn with_five_keys() -> Alone {
-        let mut node = Alone::new();
+    fn with_five_keys() -> SingleNode {
+        let mut node = SingleNode::new();
         for key in [b"k3", b"k1", b"k5", b"k2", b"k4"] {
             node.put(key, &[b"v", &key[1..]].concat());
         }
@@ -175,7 +175,7 @@ fn keys(page: &Page) -> Vec<&str> {
 
 #[test]
 fn t70_a_stored_value_is_read_back() {
-    let mut node = Alone::new();
+    let mut node = SingleNode::new();
     node.put(b"k", b"v");
     node.lose_power();
     assert_eq!(node.get(b"k"), Some(b"v".to_vec()));
@@ -183,7 +183,7 @@ fn t70_a_stored_value_is_read_back() {
 
 #[test]
 fn t71_a_missing_key_is_reported_as_not_found_and_not_as_an_error() {
-    let mut node = Alone::new();
+    let mut node = SingleNode::new();
     assert_eq!(node.get(b"k"), None);
     node.put(b"k1", b"neither a longer key");
     node.put(b"j", b"nor its neighbour");
@@ -194,7 +194,7 @@ fn t71_a_missing_key_is_reported_as_not_found_and_not_as_an_error() {
 
 #[test]
 fn t72_a_put_is_in_storage_before_its_reply() {
-    let mut node = Alone::new();
+    let mut node = SingleNode::new();
     node.put(b"k", b"old");
     node.put(b"k", b"new");
     assert_eq!(node.stored(b"k"), Some(b"new".to_vec()));
@@ -204,7 +204,7 @@ fn t72_a_put_is_in_storage_before_its_reply() {
 
 #[test]
 fn t74_a_deleted_key_is_reported_as_not_found_and_not_as_an_error() {
-    let mut node = Alone::new();
+    let mut node = SingleNode::new();
     node.put(b"k", b"v");
     node.delete(b"k");
     assert_eq!(node.get(b"k"), None);
@@ -214,7 +214,7 @@ fn t74_a_deleted_key_is_reported_as_not_found_and_not_as_an_error() {
 
 #[test]
 fn t75_a_deleted_value_is_removed_from_storage() {
-    let mut node = Alone::new();
+    let mut node = SingleNode::new();
     node.put(b"k", b"v");
     node.put(b"other", b"v");
     node.delete(b"k");
@@ -227,7 +227,7 @@ fn t75_a_deleted_value_is_removed_from_storage() {
 
 #[test]
 fn t76_a_scan_of_three_returns_exactly_the_first_three_of_five_in_order() {
-    let mut node = Alone::with_five_keys();
+    let mut node = SingleNode::with_five_keys();
     let page = node.scan(b"k1", Some(3));
     let found: Vec<(&[u8], &[u8], u64)> = page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version)).collect();
     assert_eq!(found, [(&b"k1"[..], &b"v1"[..], 1), (b"k2", b"v2", 1), (b"k3", b"v3", 1)]);
@@ -237,14 +237,14 @@ fn t76_a_scan_of_three_returns_exactly_the_first_three_of_five_in_order() {
 
 #[test]
 fn t77_a_scan_sees_a_key_that_was_put_before_it() {
-    let mut node = Alone::with_five_keys();
+    let mut node = SingleNode::with_five_keys();
     node.put(b"k25", b"new");
     assert_eq!(keys(&node.scan(b"k2", Some(3))), ["k2", "k25", "k3"]);
 }
 
 #[test]
 fn t78_a_scan_does_not_see_a_key_that_was_deleted_before_it() {
-    let mut node = Alone::with_five_keys();
+    let mut node = SingleNode::with_five_keys();
     node.delete(b"k2");
     assert_eq!(keys(&node.scan(b"k1", Some(3))), ["k1", "k3", "k4"]);
 }
@@ -253,7 +253,7 @@ fn t78_a_scan_does_not_see_a_key_that_was_deleted_before_it() {
 fn t79_a_scan_started_before_a_delete_still_shows_the_deleted_key() {
     // Two values of this size fill a page, so the third has not been read yet when it is deleted.
     let value = |count: u8| vec![count; 200 << 10];
-    let mut node = Alone::new();
+    let mut node = SingleNode::new();
     for count in 1..=4 {
         node.put(&[b'k', b'0' + count], &value(count));
     }

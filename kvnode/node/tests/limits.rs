@@ -35,22 +35,22 @@ impl Outbox for Replies {
 }
 
 /// The leader of a cluster of one.
-struct Alone {
+struct SingleNode {
     node: Node,
     now_us: u64,
     replies: Replies,
 }
 
-impl Alone {
-    fn new(disk: &FakeDisk) -> Alone {
-        Alone::with(disk, |_| {})
+impl SingleNode {
+    fn new(disk: &FakeDisk) -> SingleNode {
+        SingleNode::with(disk, |_| {})
     }
 
-    fn with(disk: &FakeDisk, configure: impl FnOnce(&mut NodeConfig)) -> Alone {
+    fn with(disk: &FakeDisk, configure: impl FnOnce(&mut NodeConfig)) -> SingleNode {
         let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
-        data::init(&mut disk.clone(), &identity, &node::first_entry(&members)).expect("an empty disk takes a node");
+        data::init(&mut disk.clone(), &identity, &node::first_entry(&members)).expect("init succeeds on an empty disk");
         let (store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("an intact disk");
         let mut config = NodeConfig {
             identity,
@@ -72,7 +72,7 @@ impl Alone {
         };
         configure(&mut config);
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
-        let mut alone = Alone { node, now_us: 0, replies: Replies::default() };
+        let mut alone = SingleNode { node, now_us: 0, replies: Replies::default() };
         for number in 0.. {
             alone.now_us += 10_000;
             alone.node.tick(1, alone.now_us);
@@ -122,7 +122,7 @@ const _: () = assert!(UNSAVED_BYTES_MAX + FRAME_BODY_LEN_MAX < BATCH_BODY_LEN_MA
 
 #[test]
 fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_seal() {
-    let mut alone = Alone::new(&FakeDisk::new());
+    let mut alone = SingleNode::new(&FakeDisk::new());
     alone.put(1000, b"value");
     alone.drive();
     let is_sealed = [5, 1, 1].map(|ticks| {
@@ -137,7 +137,7 @@ fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_seal() {
 #[test]
 fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
     let disk = FakeDisk::new();
-    let mut node = Alone::new(&disk);
+    let mut node = SingleNode::new(&disk);
     let value = vec![b'v'; VALUE_LEN_MAX];
     disk.hold_syncs(true);
     node.put(1000, &value);
@@ -169,7 +169,7 @@ fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
 #[test]
 fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values() {
     let disk = FakeDisk::new();
-    let mut node = Alone::with(&disk, |config| config.max_data_bytes = Some(4 << 20));
+    let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(4 << 20));
     let value = vec![b'v'; VALUE_LEN_MAX];
     disk.hold_syncs(true);
     (1000..1008).for_each(|number| node.put(number, &value));
@@ -188,7 +188,7 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
 
 #[test]
 fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
-    let mut node = Alone::with(&FakeDisk::new(), |config| {
+    let mut node = SingleNode::with(&FakeDisk::new(), |config| {
         config.max_log_bytes = MaxLogBytes::Default;
         config.bounds = Bounds { log_bytes_default: 10_000, slice_bytes: 1_000, view_bytes_max: 1_000, ..config.bounds };
     });
@@ -202,7 +202,7 @@ fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
 
 #[test]
 fn compaction_keeps_a_limited_number_of_short_entries() {
-    let mut node = Alone::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
+    let mut node = SingleNode::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
     for number in 0..LOG_ENTRIES_DEFAULT + 1000 {
         node.write(1000 + number, &Op::Delete { key: b"missing" });
         if number % 1000 == 0 {
@@ -220,7 +220,7 @@ fn compaction_keeps_a_limited_number_of_short_entries() {
 
 #[test]
 fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
-    let mut node = Alone::new(&FakeDisk::new());
+    let mut node = SingleNode::new(&FakeDisk::new());
     let end = 1000 + 2 * DELETED_PER_TURN as u64 + 1;
     (1000..end).for_each(|number| node.put(number, b""));
     node.answered();
@@ -239,7 +239,7 @@ fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
 
 #[test]
 fn each_of_many_gets_has_the_value_of_its_own_key() {
-    let mut node = Alone::new(&FakeDisk::new());
+    let mut node = SingleNode::new(&FakeDisk::new());
     let numbers = 1000..1200u64;
     let value = |number: u64| (!number.is_multiple_of(5)).then(|| number.to_le_bytes().to_vec());
     for number in numbers.clone() {
@@ -261,7 +261,7 @@ fn each_of_many_gets_has_the_value_of_its_own_key() {
 
 #[test]
 fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
-    let mut node = Alone::new(&FakeDisk::new());
+    let mut node = SingleNode::new(&FakeDisk::new());
     node.put(1000, &vec![b'v'; VALUE_LEN_MAX]);
     node.put(1001, b"small");
     assert_eq!(node.answered(), [1000, 1001]);
@@ -294,7 +294,7 @@ fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
 
 #[test]
 fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
-    let mut node = Alone::new(&FakeDisk::new());
+    let mut node = SingleNode::new(&FakeDisk::new());
     let key = vec![b'k'; KEY_LEN_MAX];
     let fit = WAITING_BYTES_MAX / KEY_LEN_MAX;
     for number in 0..2 * fit as u64 {

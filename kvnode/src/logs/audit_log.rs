@@ -102,7 +102,7 @@ impl<'a> Line<'a> {
     }
 
     fn write(&self, out: &mut Vec<u8>) {
-        serde_json::to_writer(&mut *out, self).expect("memory takes all bytes");
+        serde_json::to_writer(&mut *out, self).expect("writing to a Vec cannot fail");
         out.push(b'\n');
     }
 }

@@ -127,7 +127,7 @@ struct Message(String);
 impl Visit for Message {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let written = if field.name() == "message" { write!(self.0, "{value:?}") } else { write!(self.0, " {field}={value:?}") };
-        written.expect("text takes what is written to it");
+        written.expect("writing to a String cannot fail");
     }
 }
 

@@ -39,7 +39,7 @@ enum Task {
     Members,
     /// For a script of the page at this address, if there is one.
     Scrape(Option<String>),
-    Ask(HttpRequestKind),
+    Request(HttpRequestKind),
     /// The only one that needs the body.
     Write(keys::Write),
 }
@@ -47,7 +47,7 @@ enum Task {
 fn task(head: &Head<'_>, now: Index) -> Task {
     match (head.path, head.method) {
         ("/livez", "GET" | "HEAD") => Task::Respond(Response::text("200 OK", "alive")),
-        ("/readyz", "GET" | "HEAD") => Task::Ask(HttpRequestKind::IsReady),
+        ("/readyz", "GET" | "HEAD") => Task::Request(HttpRequestKind::IsReady),
         ("/metrics", "GET" | "HEAD") => Task::Scrape(head.origin.map(str::to_owned)),
         ("/", "GET" | "HEAD") => Task::Respond(page::page()),
         ("/members", "GET" | "HEAD") => Task::Members,
@@ -120,7 +120,7 @@ impl Server {
         if self.catches_up_for(key, token.as_ref(), now) {
             return None;
         }
-        if !matches!(task, Task::Respond(_) | Task::Ask(HttpRequestKind::IsReady))
+        if !matches!(task, Task::Respond(_) | Task::Request(HttpRequestKind::IsReady))
             && let Err(response) = self.authenticate(key, token.as_ref(), matches!(task, Task::Write(_)), now)
         {
             task = Task::Respond(response);
@@ -199,7 +199,7 @@ impl Server {
             Task::Respond(response) => response,
             Task::Members => self.members(),
             Task::Scrape(origin) => self.metrics(origin.as_deref()),
-            Task::Ask(ask) => {
+            Task::Request(ask) => {
                 if let Some((exchange, _)) = self.network.exchange(key) {
                     exchange.ask = ask;
                 }

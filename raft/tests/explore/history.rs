@@ -25,7 +25,7 @@ pub(crate) enum Fact {
         entry: EntryId,
         known_in: Term,
     },
-    Asked(ReadId),
+    NextCall(ReadId),
     Served {
         read: ReadId,
         index: Index,
@@ -72,7 +72,7 @@ impl History {
                 ensure(known == *candidate, || format!("{voter} voted for {known} and for {candidate} in {term}"))
             }
             Fact::Committed { entry, known_in } => self.commit(*entry, *known_in),
-            Fact::Asked(read) => {
+            Fact::NextCall(read) => {
                 self.read_floors.insert(*read, Index(self.committed.len() as u64));
                 Ok(())
             }

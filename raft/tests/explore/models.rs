@@ -50,14 +50,14 @@ impl Event {
 
 /// The remaining number of events of each kind.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Left(pub(crate) [u8; KINDS]);
+pub(crate) struct Budget(pub(crate) [u8; KINDS]);
 
-impl Left {
-    const fn nothing() -> Left {
-        Left([0; KINDS])
+impl Budget {
+    const fn nothing() -> Budget {
+        Budget([0; KINDS])
     }
 
-    const fn and(mut self, count: u8, kind: Kind) -> Left {
+    const fn and(mut self, count: u8, kind: Kind) -> Budget {
         self.0[kind as usize] = count;
         self
     }
@@ -72,7 +72,7 @@ pub(crate) struct Model {
     pub(crate) is_symmetric: bool,
     /// The events before the search, with all messages delivered in between.
     pub(crate) before: &'static [(u8, Event)],
-    pub(crate) left: Left,
+    pub(crate) left: Budget,
     /// The maximum number of events, in tests and in `cargo xtask explore`.
     pub(crate) depths: [usize; 2],
     /// The minimum results of the search: without them it proves nothing.
@@ -109,7 +109,7 @@ const LED: Model = Model {
     nodes: || [1, 2, 3].map(|id| node(id, ALL, Disk::default())),
     is_symmetric: false,
     before: &[(1, Event::Campaign), (1, Event::Beat)],
-    left: Left::nothing(),
+    left: Budget::nothing(),
     depths: [0, 0],
     sees: Seen { term_max: 1, committed_max: 1, reads: 0, installs: 0 },
 };
@@ -119,14 +119,14 @@ const ELECTIONS: Model = Model {
     name: "elections",
     is_symmetric: true,
     before: &[],
-    left: Left::nothing().and(2, Kind::Campaign).and(1, Kind::Crash).and(ANY, Kind::LateSave),
+    left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Crash).and(ANY, Kind::LateSave),
     depths: [11, 17],
     ..LED
 };
 
 const REPLICATION: Model = Model {
     name: "replication",
-    left: Left::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Propose).and(1, Kind::Crash).and(ANY, Kind::LateSave),
+    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Propose).and(1, Kind::Crash).and(ANY, Kind::LateSave),
     depths: [14, 30],
     sees: Seen { term_max: 2, committed_max: 3, ..LED.sees },
     ..LED
@@ -135,7 +135,7 @@ const REPLICATION: Model = Model {
 /// Duplicated and reordered appends.
 const DUPLICATES: Model = Model {
     name: "duplicates",
-    left: Left::nothing().and(2, Kind::Propose).and(1, Kind::Repeat).and(1, Kind::Campaign).and(1, Kind::Forget),
+    left: Budget::nothing().and(2, Kind::Propose).and(1, Kind::Repeat).and(1, Kind::Campaign).and(1, Kind::Forget),
     depths: [10, 16],
     sees: Seen { committed_max: 3, ..LED.sees },
     ..LED
@@ -146,7 +146,7 @@ const FIGURE_8: Model = Model {
     name: "figure 8",
     nodes: || [node(1, 1, disk(2, &[1])), node(2, 1, disk(2, &[2])), node(3, 1, disk(2, &[]))],
     before: &[],
-    left: Left::nothing().and(2, Kind::Campaign).and(1, Kind::Forget),
+    left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Forget),
     depths: [17, 60],
     sees: Seen { term_max: 4, committed_max: 2, ..LED.sees },
     ..LED
@@ -157,7 +157,7 @@ const DIVERGED_LOGS: Model = Model {
     name: "diverged logs",
     nodes: || [node(1, ALL, disk(2, &[1, 1])), node(2, ALL, disk(2, &[1, 2])), node(3, ALL, disk(2, &[1]))],
     before: &[],
-    left: Left::nothing().and(2, Kind::Campaign).and(1, Kind::Beat).and(1, Kind::LateSave),
+    left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Beat).and(1, Kind::LateSave),
     depths: [11, 17],
     sees: Seen { term_max: 3, committed_max: 3, ..LED.sees },
     ..LED
@@ -167,7 +167,7 @@ const DIVERGED_LOGS: Model = Model {
 const LONGER_LOG_OF_OLDER_TERM: Model = Model {
     name: "longer log of an older term",
     nodes: || [node(1, ALL, disk(2, &[1, 1, 1])), node(2, ALL, disk(2, &[1, 2])), node(3, ALL, disk(2, &[1]))],
-    left: Left::nothing().and(2, Kind::Campaign),
+    left: Budget::nothing().and(2, Kind::Campaign),
     depths: [18, 40],
     ..DIVERGED_LOGS
 };
@@ -175,7 +175,7 @@ const LONGER_LOG_OF_OLDER_TERM: Model = Model {
 /// The same logs, one election, and a heartbeat that reaches followers whose logs still differ.
 const HEARTBEATS: Model = Model {
     name: "heartbeats",
-    left: Left::nothing().and(1, Kind::Campaign).and(1, Kind::Beat),
+    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Beat),
     depths: [18, 40],
     ..LONGER_LOG_OF_OLDER_TERM
 };
@@ -183,7 +183,7 @@ const HEARTBEATS: Model = Model {
 /// A leader is deposed, and any node may get a read.
 const READS: Model = Model {
     name: "reads",
-    left: Left::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Propose).and(1, Kind::Read),
+    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Propose).and(1, Kind::Read),
     depths: [14, 40],
     sees: Seen { term_max: 2, committed_max: 3, reads: 1, installs: 0 },
     ..LED
@@ -192,7 +192,7 @@ const READS: Model = Model {
 /// Two reads, and so two rounds, around an election.
 const READ_ROUNDS: Model = Model {
     name: "read rounds",
-    left: Left::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(2, Kind::Read),
+    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(2, Kind::Read),
     depths: [13, 40],
     sees: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
     ..LED
@@ -201,7 +201,7 @@ const READ_ROUNDS: Model = Model {
 /// Reads before and after a restart of a node.
 const RESTARTS: Model = Model {
     name: "restarts",
-    left: Left::nothing().and(1, Kind::Crash).and(1, Kind::Propose).and(2, Kind::Read),
+    left: Budget::nothing().and(1, Kind::Crash).and(1, Kind::Propose).and(2, Kind::Read),
     depths: [12, 15],
     sees: Seen { committed_max: 2, reads: 1, ..LED.sees },
     ..LED
@@ -210,7 +210,7 @@ const RESTARTS: Model = Model {
 /// Answers to heartbeats do not wait for the disk: a node may give one in a term that it forgets in a crash.
 const HEARTBEAT_REPLIES: Model = Model {
     name: "heartbeat replies",
-    left: Left::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Crash).and(1, Kind::Read).and(2, Kind::LateSave),
+    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Crash).and(1, Kind::Read).and(2, Kind::LateSave),
     depths: [13, 40],
     sees: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
     ..LED
@@ -218,7 +218,7 @@ const HEARTBEAT_REPLIES: Model = Model {
 
 const SNAPSHOTS: Model = Model {
     name: "snapshots",
-    left: Left::nothing().and(1, Kind::Propose).and(2, Kind::Compact).and(1, Kind::Beat).and(1, Kind::Crash).and(1, Kind::LateSave),
+    left: Budget::nothing().and(1, Kind::Propose).and(2, Kind::Compact).and(1, Kind::Beat).and(1, Kind::Crash).and(1, Kind::LateSave),
     depths: [12, 40],
     sees: Seen { committed_max: 2, installs: 1, ..LED.sees },
     ..LED
@@ -227,7 +227,7 @@ const SNAPSHOTS: Model = Model {
 /// Up to two nodes lose their logs around an election.
 const DAMAGE: Model = Model {
     name: "damage",
-    left: Left::nothing().and(2, Kind::Damage).and(1, Kind::Propose).and(1, Kind::Campaign),
+    left: Budget::nothing().and(2, Kind::Damage).and(1, Kind::Propose).and(1, Kind::Campaign),
     depths: [13, 40],
     sees: Seen { term_max: 2, committed_max: 2, ..LED.sees },
     ..LED
@@ -236,7 +236,7 @@ const DAMAGE: Model = Model {
 /// A node loses its log, and crashes while it gets entries or a snapshot again.
 const REFILL: Model = Model {
     name: "refill",
-    left: Left::nothing().and(1, Kind::Damage).and(1, Kind::Break).and(1, Kind::Compact).and(1, Kind::Crash).and(1, Kind::LateSave),
+    left: Budget::nothing().and(1, Kind::Damage).and(1, Kind::Break).and(1, Kind::Compact).and(1, Kind::Crash).and(1, Kind::LateSave),
     depths: [12, 40],
     sees: Seen { installs: 1, ..LED.sees },
     ..LED

@@ -9,7 +9,7 @@ use crate::history::Fact;
 
 /// A message in transit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Mail {
+pub(crate) struct InTransit {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
     pub(crate) message: Message,
@@ -51,8 +51,8 @@ pub(crate) enum Event {
 
 /// The messages and effects of one step.
 #[derive(Default)]
-pub(crate) struct Said {
-    pub(crate) mails: Vec<Mail>,
+pub(crate) struct StepOutput {
+    pub(crate) mails: Vec<InTransit>,
     pub(crate) facts: Vec<Fact>,
     /// A save was begun and has not ended.
     pub(crate) save_is_late: bool,
@@ -89,7 +89,7 @@ impl Node {
         let half = |salt: u64| {
             let mut hasher = DefaultHasher::new();
             (salt, self.config.id, self.config.incarnation, &self.applied, &self.fetched, &self.disk).hash(&mut hasher);
-            if let Some(Save { token: _, hard_state, commit_index, entries }) = &self.outstanding {
+            if let Some(Save { id: _, hard_state, commit_index, entries }) = &self.outstanding {
                 (hard_state, commit_index, entries).hash(&mut hasher);
             }
             self.raft.hash_without_clocks(&mut hasher);
@@ -148,11 +148,11 @@ impl Node {
         self.fetched.as_ref().is_some_and(is_needed) && !self.raft.is_leader() && !self.raft.has_outstanding_save()
     }
 
-    pub(crate) fn receive(&mut self, mail: &Mail, saves_late: bool) -> Said {
+    pub(crate) fn receive(&mut self, mail: &InTransit, saves_late: bool) -> StepOutput {
         self.step(saves_late, |node, _| node.raft.step(mail.from, mail.message.clone()))
     }
 
-    pub(crate) fn happen(&mut self, event: &Event, saves_late: bool) -> Said {
+    pub(crate) fn happen(&mut self, event: &Event, saves_late: bool) -> StepOutput {
         match event {
             Event::Crash { save_survives } => {
                 if let Some(save) = self.outstanding.take().filter(|_| *save_survives) {
@@ -183,13 +183,13 @@ impl Node {
             Event::Propose => _ = node.raft.propose(10).expect("a leader that is not busy"),
             Event::Read(read) => {
                 node.raft.read(*read).expect("there is a leader to ask");
-                said.facts.push(Fact::Asked(*read));
+                said.facts.push(Fact::NextCall(*read));
             }
             Event::Break(peer) => node.raft.peer_unreachable(*peer),
             Event::Saved => {
                 let save = node.outstanding.take().expect("a save is under way");
                 node.disk.write(&save);
-                node.raft.saved(save.token);
+                node.raft.saved(save.id);
             }
             Event::Compact => {
                 let snapshot = Snapshot { applied: node.applied.clone(), membership: node.raft.membership().clone() };
@@ -214,7 +214,7 @@ impl Node {
         })
     }
 
-    fn restart(&mut self, floor: Option<EntryId>) -> Said {
+    fn restart(&mut self, floor: Option<EntryId>) -> StepOutput {
         self.config.incarnation.0 += 1;
         *self = Node::new(self.config.clone(), self.disk.clone());
         self.raft.set_floor(floor);
@@ -222,8 +222,8 @@ impl Node {
     }
 
     /// One input and the turns that follow: send, save, release promises, apply.
-    fn step(&mut self, saves_late: bool, input: impl FnOnce(&mut Node, &mut Said)) -> Said {
-        let mut said = Said::default();
+    fn step(&mut self, saves_late: bool, input: impl FnOnce(&mut Node, &mut StepOutput)) -> StepOutput {
+        let mut said = StepOutput::default();
         let (led, commit_index) = (self.raft.is_leader(), self.raft.commit_index());
         self.checked(|node| input(node, &mut said));
         while self.raft.has_ready() {
@@ -235,7 +235,7 @@ impl Node {
                     said.save_is_late = true;
                 } else {
                     self.disk.write(&save);
-                    self.checked(|node| node.raft.saved(save.token));
+                    self.checked(|node| node.raft.saved(save.id));
                 }
             }
             self.release(&mut said);
@@ -264,7 +264,7 @@ impl Node {
         result
     }
 
-    fn release(&mut self, said: &mut Said) {
+    fn release(&mut self, said: &mut StepOutput) {
         let released = self.checked(|node| node.raft.take_released());
         self.send(released.promises, said);
         if let Some((first, last)) = released.committed {
@@ -277,7 +277,7 @@ impl Node {
         said.facts.extend(released.reads_failed.into_iter().map(Fact::Failed));
     }
 
-    fn send(&self, messages: Vec<(NodeId, Message)>, said: &mut Said) {
+    fn send(&self, messages: Vec<(NodeId, Message)>, said: &mut StepOutput) {
         let from = self.id();
         for (to, message) in messages {
             let candidate = match &message {
@@ -288,7 +288,7 @@ impl Node {
             if let (Some(candidate), Some(term)) = (candidate, message.term()) {
                 said.facts.push(Fact::Voted { term, voter: from, candidate });
             }
-            said.mails.push(Mail { from, to, message });
+            said.mails.push(InTransit { from, to, message });
         }
     }
 }

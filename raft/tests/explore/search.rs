@@ -10,7 +10,7 @@ use raft::{NodeId, ReadId};
 
 use crate::history::{Fact, History, check_log_matching};
 use crate::models::{KINDS, Kind, Model};
-use crate::node::{Event, Mail, Node, Said};
+use crate::node::{Event, InTransit, Node, StepOutput};
 
 /// Numbers values; equal ones get the same number.
 struct Numbered<T> {
@@ -38,7 +38,7 @@ impl<T: Clone + Eq + Hash> Numbered<T> {
 /// An input of a node, by number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Input {
-    Mail(u32),
+    InTransit(u32),
     Event(u32),
 }
 
@@ -120,7 +120,7 @@ struct Space {
     model: Model,
     nodes: Vec<Known>,
     node_numbers: HashMap<u128, u32>,
-    mails: Numbered<Mail>,
+    mails: Numbered<InTransit>,
     events: Numbered<Event>,
     histories: Numbered<History>,
     steps: HashMap<(u32, Input, bool), u32>,
@@ -202,7 +202,7 @@ impl Space {
 
     fn quiet(&mut self, cluster: Cluster, step: Move) -> Result<Cluster, String> {
         let mut without = cluster.clone();
-        if let Input::Mail(mail) = step.input {
+        if let Input::InTransit(mail) = step.input {
             without.mails = removed(&cluster.mails, mail);
         }
         Ok(self.follow(&cluster, step)?.unwrap_or(without))
@@ -226,7 +226,7 @@ impl Space {
 
     fn delivery(&self, mail: u32) -> Move {
         let to = self.mails.get(mail).to;
-        Move { at: place(to), input: Input::Mail(mail), save_is_late: false, repeats: false }
+        Move { at: place(to), input: Input::InTransit(mail), save_is_late: false, repeats: false }
     }
 
     /// All possible next events.
@@ -288,7 +288,7 @@ impl Space {
         let mut reached = cluster.clone();
         reached.nodes[usize::from(at)] = *then;
         let mut in_flight = match input {
-            Input::Mail(mail) if !repeats => removed(&cluster.mails, mail).into_vec(),
+            Input::InTransit(mail) if !repeats => removed(&cluster.mails, mail).into_vec(),
             _ => cluster.mails.to_vec(),
         };
         in_flight.extend(mails);
@@ -296,7 +296,7 @@ impl Space {
         reached.mails = in_flight.into_boxed_slice();
         let kind = match input {
             Input::Event(event) => self.events.get(event).kind(),
-            Input::Mail(_) => repeats.then_some(Kind::Repeat),
+            Input::InTransit(_) => repeats.then_some(Kind::Repeat),
         };
         for kind in kind.into_iter().chain(is_late.then_some(Kind::LateSave)) {
             let left = &mut reached.left[kind as usize];
@@ -311,7 +311,7 @@ impl Space {
                     Fact::Committed { .. } => self.seen.committed_max = self.seen.committed_max.max(history.committed_count()),
                     Fact::Served { .. } => self.seen.reads += 1,
                     Fact::Installed => self.seen.installs += 1,
-                    Fact::Voted { .. } | Fact::Asked(_) | Fact::Failed(_) => {}
+                    Fact::Voted { .. } | Fact::NextCall(_) | Fact::Failed(_) => {}
                 }
             }
             reached.history = self.histories.number(history);
@@ -325,10 +325,10 @@ impl Space {
         }
         let mut then = self.node(node).clone();
         let take = || match input {
-            Input::Mail(mail) => then.receive(self.mails.get(mail), saves_late),
+            Input::InTransit(mail) => then.receive(self.mails.get(mail), saves_late),
             Input::Event(event) => then.happen(self.events.get(event), saves_late),
         };
-        let Said { mails, facts, save_is_late } = catch_unwind(AssertUnwindSafe(take)).map_err(|panic| {
+        let StepOutput { mails, facts, save_is_late } = catch_unwind(AssertUnwindSafe(take)).map_err(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
         })?;
@@ -373,8 +373,8 @@ impl Space {
     fn notation(&self, step: Move) -> String {
         let node = NodeId(u64::from(step.at) + 1);
         let mut text = match step.input {
-            Input::Mail(mail) => {
-                let Mail { from, to, message } = self.mails.get(mail);
+            Input::InTransit(mail) => {
+                let InTransit { from, to, message } = self.mails.get(mail);
                 format!("{from} -> {to} {message}")
             }
             Input::Event(event) => format!("{node} {:?}", self.events.get(event)),

@@ -243,7 +243,7 @@ impl Cluster {
         let member = self.members.get_mut(&NodeId(node)).unwrap();
         member.disk.write(save);
         member.saved.push(save.clone());
-        self.input(node, |raft| raft.saved(save.token));
+        self.input(node, |raft| raft.saved(save.id));
     }
 
     fn release(&mut self, node: u64) {

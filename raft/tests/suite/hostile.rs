@@ -167,16 +167,16 @@ fn terms_and_indexes_at_the_limit_are_ignored() {
 
 #[test]
 fn a_read_is_not_confirmed_by_a_reply_to_another_message() {
-    let token = |incarnation, round| Some(ReadToken { incarnation: Incarnation(incarnation), round });
-    for read_token in [None, token(1, 2), token(1, u64::MAX), token(2, 1)] {
+    let tag = |incarnation, round| Some(ReadTag { incarnation: Incarnation(incarnation), round });
+    for read_tag in [None, tag(1, 2), tag(1, u64::MAX), tag(2, 1)] {
         let mut cluster = settled_leader(3, Start::default());
         cluster.read(1, 5).unwrap();
         cluster.turn(1);
         let asked = said(&mut cluster);
-        assert!(matches!(&asked[..], [(2, Message::Heartbeat { read_token, .. }), (3, _)] if *read_token == token(1, 1)), "{asked:?}");
-        cluster.step(1, 2, Message::HeartbeatReply { term: Term(1), read_token, disk_full: false });
-        assert_eq!(cluster.member(1).reads, [], "confirmed by {read_token:?}");
-        cluster.step(1, 2, Message::HeartbeatReply { term: Term(1), read_token: token(1, 1), disk_full: false });
+        assert!(matches!(&asked[..], [(2, Message::Heartbeat { read_tag, .. }), (3, _)] if *read_tag == tag(1, 1)), "{asked:?}");
+        cluster.step(1, 2, Message::HeartbeatReply { term: Term(1), read_tag, disk_full: false });
+        assert_eq!(cluster.member(1).reads, [], "confirmed by {read_tag:?}");
+        cluster.step(1, 2, Message::HeartbeatReply { term: Term(1), read_tag: tag(1, 1), disk_full: false });
         assert_eq!(cluster.member(1).reads, [(ReadId(5), Index(1))]);
     }
 }
@@ -186,14 +186,14 @@ fn a_follower_accepts_a_read_index_only_from_its_leader() {
     let mut cluster = follower();
     cluster.read(1, 5).unwrap();
     cluster.turn(1);
-    let token = ReadToken { incarnation: Incarnation(1), round: 1 };
-    let reply = |token, index| Message::ReadIndexReply { term: Term(4), token, index: Index(index) };
-    cluster.step(1, 3, reply(token, 2));
-    cluster.step(1, 2, reply(ReadToken { round: 2, ..token }, 2));
-    cluster.step(1, 2, reply(ReadToken { incarnation: Incarnation(7), ..token }, 2));
+    let tag = ReadTag { incarnation: Incarnation(1), round: 1 };
+    let reply = |tag, index| Message::ReadIndexReply { term: Term(4), tag, index: Index(index) };
+    cluster.step(1, 3, reply(tag, 2));
+    cluster.step(1, 2, reply(ReadTag { round: 2, ..tag }, 2));
+    cluster.step(1, 2, reply(ReadTag { incarnation: Incarnation(7), ..tag }, 2));
     assert_eq!(cluster.member(1).reads, []);
-    cluster.step(1, 2, reply(token, 3));
-    cluster.step(1, 2, reply(token, 2));
+    cluster.step(1, 2, reply(tag, 3));
+    cluster.step(1, 2, reply(tag, 2));
     assert_eq!(cluster.member(1).reads, [(ReadId(5), Index(3))], "once");
 }
 
@@ -201,8 +201,8 @@ fn any_message() -> impl Strategy<Value = Message> {
     let number = || prop_oneof![8 => 0u64..7, 1 => any::<u64>(), 1 => Just(TERM_AND_INDEX_LIMIT - 1)];
     let (term, index) = (move || number().prop_map(Term), move || number().prop_map(Index));
     let entry = (index(), term()).prop_map(|(index, term)| EntryMeta { term, ..meta(index.0, 0) });
-    let token = (0u64..3, 0u64..4).prop_map(|(incarnation, round)| ReadToken { incarnation: Incarnation(incarnation), round });
-    let (token, token_or_none) = (token.clone(), proptest::option::of(token));
+    let tag = (0u64..3, 0u64..4).prop_map(|(incarnation, round)| ReadTag { incarnation: Incarnation(incarnation), round });
+    let (tag, token_or_none) = (tag.clone(), proptest::option::of(tag));
     let entries = prop_oneof![
         proptest::collection::vec(entry, 0..4),
         // Mostly messages that a real peer would send.
@@ -241,18 +241,18 @@ fn any_message() -> impl Strategy<Value = Message> {
             term,
             last_included: EntryId { index, term: last_term }
         }),
-        1 => (term(), index(), token_or_none.clone()).prop_map(|(term, leader_commit, read_token)| Message::Heartbeat {
+        1 => (term(), index(), token_or_none.clone()).prop_map(|(term, leader_commit, read_tag)| Message::Heartbeat {
             term,
             leader_commit,
-            read_token
+            read_tag
         }),
-        1 => (term(), token_or_none, any::<bool>()).prop_map(|(term, read_token, disk_full)| Message::HeartbeatReply {
+        1 => (term(), token_or_none, any::<bool>()).prop_map(|(term, read_tag, disk_full)| Message::HeartbeatReply {
             term,
-            read_token,
+            read_tag,
             disk_full,
         }),
-        1 => (term(), token.clone()).prop_map(|(term, token)| Message::ReadIndex { term, token }),
-        1 => (term(), token, index()).prop_map(|(term, token, index)| Message::ReadIndexReply { term, token, index }),
+        1 => (term(), tag.clone()).prop_map(|(term, tag)| Message::ReadIndex { term, tag }),
+        1 => (term(), tag, index()).prop_map(|(term, tag, index)| Message::ReadIndexReply { term, tag, index }),
     ]
 }
 

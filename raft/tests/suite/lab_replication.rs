@@ -442,7 +442,7 @@ fn t51_a_proposal_is_saved_and_committed_in_one_turn() {
     while raft.has_ready() {
         let ready = raft.take_ready();
         if let Some(save) = ready.save {
-            raft.saved(save.token);
+            raft.saved(save.id);
         }
         raft.take_released();
     }
@@ -451,7 +451,7 @@ fn t51_a_proposal_is_saved_and_committed_in_one_turn() {
     let save = ready.save.expect("the entry is not on disk");
     assert_eq!(save.entries.iter().map(EntryMeta::id).collect::<Vec<_>>(), [id]);
     assert_eq!(raft.take_released(), Released::default(), "ours: nothing is committed before the save is done");
-    raft.saved(save.token);
+    raft.saved(save.id);
     assert_eq!(raft.take_released().committed, Some((id.index, id.index)));
     raft.applied(id.index);
     assert!(!raft.has_ready());

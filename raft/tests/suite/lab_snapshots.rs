@@ -25,7 +25,7 @@ fn turn(raft: &mut Raft) -> Vec<(u64, Message)> {
         let ready = raft.take_ready();
         said.extend(ready.appends);
         if let Some(save) = ready.save {
-            raft.saved(save.token);
+            raft.saved(save.id);
         }
         let released = raft.take_released();
         said.extend(released.promises);

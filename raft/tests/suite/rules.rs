@@ -230,7 +230,7 @@ fn ticks_led(cluster: &mut Cluster, mut act: impl FnMut(&mut Cluster)) -> u32 {
 
 #[test]
 fn a_leader_whose_heartbeats_arrive_but_not_its_entries_steps_down() {
-    let answer = |disk_full| Message::HeartbeatReply { term: Term(1), read_token: None, disk_full };
+    let answer = |disk_full| Message::HeartbeatReply { term: Term(1), read_tag: None, disk_full };
     let answers = |cluster: &mut Cluster, peers: &[u64]| peers.iter().for_each(|peer| cluster.step(1, *peer, answer(false)));
     let mut cluster = settled_leader(3, Start::default());
     assert_eq!(ticks_led(&mut cluster, |cluster| answers(cluster, &[2, 3])), 100, "ten election timeouts");
@@ -309,7 +309,7 @@ fn replies_that_wait_for_one_save_do_not_accumulate() {
 #[test]
 fn a_leader_knows_whether_a_majority_of_disks_has_free_space() {
     let mut cluster = settled_leader(3, Start::default());
-    let answer = |disk_full| Message::HeartbeatReply { term: Term(1), read_token: None, disk_full };
+    let answer = |disk_full| Message::HeartbeatReply { term: Term(1), read_tag: None, disk_full };
     let mut has_room = |peer: u64, disk_full| {
         cluster.step(1, peer, answer(disk_full));
         cluster.raft(1).majority_has_room()

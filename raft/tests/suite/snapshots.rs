@@ -149,9 +149,9 @@ fn a_waiting_read_is_served_from_an_installed_snapshot() {
     let mut cluster = follower(&[1], 1);
     cluster.read(1, 7).unwrap();
     cluster.turn(1);
-    let token = ReadToken { incarnation: Incarnation(1), round: 1 };
+    let tag = ReadTag { incarnation: Incarnation(1), round: 1 };
     cluster.install_unchecked(1, snapshot((9, 4)));
-    cluster.step(1, 2, Message::ReadIndexReply { term: Term(4), token, index: Index(8) });
+    cluster.step(1, 2, Message::ReadIndexReply { term: Term(4), tag, index: Index(8) });
     assert_eq!((cluster.member(1).reads.clone(), cluster.raft(1).applied_index()), (vec![(ReadId(7), Index(8))], Index(9)));
 }
 

@@ -20,11 +20,11 @@ pub(crate) fn rejected(term: u64, prev: u64, hint: (u64, u64)) -> Message {
 }
 
 pub(crate) fn heartbeat(term: u64, commit: u64) -> Message {
-    Message::Heartbeat { term: Term(term), leader_commit: Index(commit), read_token: None }
+    Message::Heartbeat { term: Term(term), leader_commit: Index(commit), read_tag: None }
 }
 
 pub(crate) fn heartbeat_reply(term: u64) -> Message {
-    Message::HeartbeatReply { term: Term(term), read_token: None, disk_full: false }
+    Message::HeartbeatReply { term: Term(term), read_tag: None, disk_full: false }
 }
 
 pub(crate) fn entry_id(index: u64, term: u64) -> EntryId {

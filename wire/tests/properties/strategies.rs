@@ -6,9 +6,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use raft::{
-    AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Incarnation, Index, Message, NodeId, ReadToken, Start, Term,
-};
+use raft::{AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Incarnation, Index, Message, NodeId, ReadTag, Start, Term};
 use wire::client::WriteError;
 use wire::limits::{ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX};
 use wire::{
@@ -584,8 +582,8 @@ pub(crate) fn payload() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![4 => command, 1 => membership]
 }
 
-fn token() -> impl Strategy<Value = ReadToken> {
-    any::<[u64; 2]>().prop_map(|[incarnation, round]| ReadToken { incarnation: Incarnation(incarnation), round })
+fn tag() -> impl Strategy<Value = ReadTag> {
+    any::<[u64; 2]>().prop_map(|[incarnation, round]| ReadTag { incarnation: Incarnation(incarnation), round })
 }
 
 fn append() -> impl Strategy<Value = (Message, Vec<u8>)> {
@@ -633,18 +631,18 @@ pub(crate) fn message() -> impl Strategy<Value = (Message, Vec<u8>)> {
         }),
         (term(), any::<bool>()).prop_map(|(term, vote_granted)| Message::RequestVoteReply { term, vote_granted }),
         (term(), outcome).prop_map(|(term, outcome)| Message::AppendReply { term, outcome }),
-        (term(), index(), option::of(token())).prop_map(|(term, leader_commit, read_token)| Message::Heartbeat {
+        (term(), index(), option::of(tag())).prop_map(|(term, leader_commit, read_tag)| Message::Heartbeat {
             term,
             leader_commit,
-            read_token
+            read_tag
         }),
-        (term(), option::of(token()), any::<bool>()).prop_map(|(term, read_token, disk_full)| Message::HeartbeatReply {
+        (term(), option::of(tag()), any::<bool>()).prop_map(|(term, read_tag, disk_full)| Message::HeartbeatReply {
             term,
-            read_token,
+            read_tag,
             disk_full,
         }),
-        (term(), token()).prop_map(|(term, token)| Message::ReadIndex { term, token }),
-        (term(), token(), index()).prop_map(|(term, token, index)| Message::ReadIndexReply { term, token, index }),
+        (term(), tag()).prop_map(|(term, tag)| Message::ReadIndex { term, tag }),
+        (term(), tag(), index()).prop_map(|(term, tag, index)| Message::ReadIndexReply { term, tag, index }),
         (term(), entry_id()).prop_map(|(term, last_included)| Message::InstallSnapshot { term, last_included }),
         term().prop_map(|term| Message::TimeoutNow { term }),
     ];

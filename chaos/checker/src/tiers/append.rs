@@ -11,7 +11,7 @@ use crate::{Judged, Refused};
 
 /// The append of a value.
 #[derive(Clone, Copy)]
-pub(crate) enum By {
+pub(crate) enum Writer {
     /// An event's index.
     Event(usize),
     /// An operation that was refused.
@@ -21,13 +21,13 @@ pub(crate) enum By {
 /// The appended values, if every value of the key can be split into them in only one way.
 pub(crate) struct Words {
     /// In order.
-    words: Vec<(Vec<u8>, By)>,
+    words: Vec<(Vec<u8>, Writer)>,
     /// Values are split from the end, because some words are prefixes of others, and none is a suffix.
     backwards: bool,
 }
 
 impl Words {
-    pub(crate) fn new(mut words: Vec<(Vec<u8>, By)>) -> Option<Words> {
+    pub(crate) fn new(mut words: Vec<(Vec<u8>, Writer)>) -> Option<Words> {
         for backwards in [false, true] {
             if backwards {
                 words.iter_mut().for_each(|(word, _)| word.reverse());
@@ -42,7 +42,7 @@ impl Words {
     }
 
     /// Splits `value` into words, each with its length.
-    pub(crate) fn cut(&self, value: &[u8]) -> Option<Vec<(By, usize)>> {
+    pub(crate) fn cut(&self, value: &[u8]) -> Option<Vec<(Writer, usize)>> {
         let mut value = value.to_vec();
         if self.backwards {
             value.reverse();
@@ -72,7 +72,7 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
     let mut longest: Option<usize> = None;
     for (index, event) in events.iter().enumerate() {
         match event.does {
-            Action::Append { value, .. } if !value.is_empty() => words.push((value.to_vec(), By::Event(index))),
+            Action::Append { value, .. } if !value.is_empty() => words.push((value.to_vec(), Writer::Event(index))),
             Action::Read { found, .. } if found != Some(b"") => {
                 if longest.is_none_or(|longest| len(&events[longest]) < len(event)) {
                     longest = Some(index);
@@ -83,7 +83,7 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
     }
     for (id, write) in refused {
         match write {
-            Call::Append { value, .. } if !value.is_empty() => words.push((value.clone(), By::Refused(*id))),
+            Call::Append { value, .. } if !value.is_empty() => words.push((value.clone(), Writer::Refused(*id))),
             _ => {}
         }
     }
@@ -156,8 +156,8 @@ impl Case<'_, '_> {
         let mut order = Vec::with_capacity(cut.len());
         for (by, len) in cut {
             let index = match by {
-                By::Event(index) => index,
-                By::Refused(op) => {
+                Writer::Event(index) => index,
+                Writer::Refused(op) => {
                     let why = Explanation::Of(id, "shows the value of an append that was refused".into());
                     return Err(self.violation(Anomaly::PhantomValue, &[id, op], &[why]));
                 }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use crate::history::Call;
 use crate::model::{Action, Event, Key, Prepared, over_before};
-use crate::tiers::append::{By, Words};
+use crate::tiers::append::{Words, Writer};
 use crate::verdict::{Anomaly, Explanation, Violation, show, show_value};
 use crate::{Judged, Refused};
 
@@ -33,7 +33,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         for (index, event) in events.iter().enumerate() {
             match event.does {
                 Action::Put { value, .. } | Action::Append { value, .. } if !value.is_empty() => {
-                    words.push((value.to_vec(), By::Event(index)))
+                    words.push((value.to_vec(), Writer::Event(index)))
                 }
                 Action::Read { found, .. } if found != Some(b"") => {}
                 _ => return None,
@@ -41,7 +41,9 @@ impl<'a, 'h> Mixed<'a, 'h> {
         }
         for (id, write) in refused {
             match write {
-                Call::Put { value, .. } | Call::Append { value, .. } if !value.is_empty() => words.push((value.clone(), By::Refused(*id))),
+                Call::Put { value, .. } | Call::Append { value, .. } if !value.is_empty() => {
+                    words.push((value.clone(), Writer::Refused(*id)))
+                }
                 _ => {}
             }
         }
@@ -77,8 +79,8 @@ impl<'a, 'h> Mixed<'a, 'h> {
     /// The writes that a read shows, if they are unambiguous.
     fn shown(&self, read: usize) -> Option<Vec<usize>> {
         let by_event = |(by, _)| match by {
-            By::Event(index) => Some(index),
-            By::Refused(_) => None,
+            Writer::Event(index) => Some(index),
+            Writer::Refused(_) => None,
         };
         self.words.cut(self.found(read))?.into_iter().map(by_event).collect()
     }
@@ -134,8 +136,8 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let mut last_called: Option<usize> = None;
         for (by, _) in cut {
             let index = match by {
-                By::Event(index) => index,
-                By::Refused(op) => {
+                Writer::Event(index) => index,
+                Writer::Refused(op) => {
                     let why = Explanation::Of(id, "shows the value of a write that was refused".into());
                     return Err(self.violation(Anomaly::PhantomValue, &[id, op], &[why]));
                 }

@@ -72,7 +72,7 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
                 continue;
             };
             // The event that will show this append is known, so a wrong position is detected here, not only after all possible later steps.
-            if let (Action::Append { .. }, Ahead::Found(shown, found), true) = (&next.event.does, ahead[frame.at], may_only_append)
+            if let (Action::Append { .. }, Lookahead::Found(shown, found), true) = (&next.event.does, ahead[frame.at], may_only_append)
                 && !model.value(key).is_some_and(|value| found.starts_with(value))
             {
                 if stuck.0 <= shown {
@@ -113,7 +113,7 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
 
 /// The event that will show whether the next appends are correct.
 #[derive(Clone, Copy)]
-enum Ahead<'h> {
+enum Lookahead<'h> {
     /// No event shows them: the value is replaced before, or the order ends.
     Nobody,
     /// The event with this index found this value.
@@ -123,16 +123,16 @@ enum Ahead<'h> {
 }
 
 /// For every event: the later event that shows its effect, if there are only appends in between.
-fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Ahead<'h>> {
-    let mut ahead = vec![Ahead::Nobody; order.len()];
+fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Lookahead<'h>> {
+    let mut ahead = vec![Lookahead::Nobody; order.len()];
     for at in (1..order.len()).rev() {
         ahead[at - 1] = match order[at].event.does {
             Action::Append { .. } => ahead[at],
             Action::Read { found: Some(found), .. } | Action::Cas { expect: Some(found), swapped: Some(true), .. } => {
-                Ahead::Found(at, found)
+                Lookahead::Found(at, found)
             }
-            Action::Put { .. } | Action::Delete { .. } => Ahead::Nobody,
-            Action::Read { .. } | Action::Cas { .. } | Action::Scan { .. } | Action::Many(_) => Ahead::Something,
+            Action::Put { .. } | Action::Delete { .. } => Lookahead::Nobody,
+            Action::Read { .. } | Action::Cas { .. } | Action::Scan { .. } | Action::Many(_) => Lookahead::Something,
         };
     }
     ahead
@@ -140,23 +140,23 @@ fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Ahead<'h>> {
 
 /// Whether an additional write before this event can help. If the event is possible without it, or replaces the value, the write may as well come
 /// later or never.
-fn helps(model: &Model, does: &Action<'_>, ahead: Ahead<'_>) -> bool {
+fn helps(model: &Model, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     match does {
         Action::Read { key, found } => model.value(*key) != *found,
         Action::Delete { key, existed } => existed.is_some_and(|existed| existed != model.value(*key).is_some()),
         Action::Cas { key, expect, swapped: Some(swapped), .. } => *swapped != (model.value(*key) == *expect),
-        Action::Append { .. } => !matches!(ahead, Ahead::Nobody),
+        Action::Append { .. } => !matches!(ahead, Lookahead::Nobody),
         Action::Cas { swapped: None, .. } => true,
         Action::Put { .. } | Action::Scan { .. } | Action::Many(_) => false,
     }
 }
 
 /// Whether appends can still turn the value into the one that the event found.
-fn leads_to(model: &Model, key: Key, does: &Action<'_>, ahead: Ahead<'_>) -> bool {
+fn leads_to(model: &Model, key: Key, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     let needs = match (does, ahead) {
         (Action::Read { found, .. }, _) => found,
         (Action::Cas { expect, swapped: Some(true), .. }, _) => expect,
-        (Action::Append { .. }, Ahead::Found(_, found)) => &Some(found),
+        (Action::Append { .. }, Lookahead::Found(_, found)) => &Some(found),
         _ => return true,
     };
     match (needs, model.value(key)) {

@@ -46,7 +46,7 @@ struct Frame {
     done: Option<(usize, Undo)>,
 }
 
-struct Left<'e, 'h> {
+struct Remaining<'e, 'h> {
     events: &'e [Event<'h>],
     /// Two rings of the remaining events in order of their calls: one of the certain and one of the uncertain ones. The last two elements are their
     /// heads.
@@ -65,8 +65,8 @@ struct Left<'e, 'h> {
     resets: usize,
 }
 
-impl<'e, 'h> Left<'e, 'h> {
-    fn new(events: &'e [Event<'h>], is_one_key: bool) -> Left<'e, 'h> {
+impl<'e, 'h> Remaining<'e, 'h> {
+    fn new(events: &'e [Event<'h>], is_one_key: bool) -> Remaining<'e, 'h> {
         let count = events.len();
         let mut next_read = vec![count; count + 1];
         for index in (0..count).rev() {
@@ -84,7 +84,7 @@ impl<'e, 'h> Left<'e, 'h> {
             let last = prev[head];
             (next[last], prev[index], next[index], prev[head]) = (index, last, head, index);
         }
-        Left {
+        Remaining {
             events,
             next,
             prev,
@@ -195,7 +195,7 @@ pub(crate) fn twins<'e, 'h: 'e>(writes: impl Iterator<Item = &'e Event<'h>>) -> 
 
 /// Searches for an order of `events`, which are in order of their calls.
 pub(crate) fn search(events: &[Event<'_>], keys: Range<Key>, limits: &Limits) -> Search {
-    let mut left = Left::new(events, keys.len() == 1);
+    let mut left = Remaining::new(events, keys.len() == 1);
     let mut model = Model::new(keys);
     let mut seen: HashSet<u128, BuildHasherDefault<IdentityHasher>> = HashSet::default();
     let (first, mut steps) = left.frame(&mut model);
@@ -263,10 +263,10 @@ mod tests {
         let values: Vec<[u8; 2]> = (0..1000_u16).map(u16::to_be_bytes).collect();
         let mut events: Vec<Event<'_>> = values.iter().map(|value| put(1, u64::MAX, value)).collect();
         events.push(put(2, 3, b"known"));
-        let (mut frame, _) = Left::new(&events, true).frame(&mut Model::new(0..1));
+        let (mut frame, _) = Remaining::new(&events, true).frame(&mut Model::new(0..1));
         assert_eq!(frame.candidates, [1000]);
         // And yet each is tried.
-        let left = Left::new(&events, true);
+        let left = Remaining::new(&events, true);
         assert_eq!(std::iter::from_fn(|| left.following(&mut frame)).count(), 1001);
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
-use clerk::{Ask, ClerkError, Range};
+use clerk::{ClerkError, Range, Request};
 use node::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
 
@@ -99,7 +99,7 @@ fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
     while !nodes.is_empty() {
         let scan = |world: &mut World, node: usize| {
             let clerk = clerks::add_clerk(world, Some(node));
-            (node, clerks::submit(world, clerk, Ask::Scan(Range::default()), end_us.saturating_sub(world.now_us)))
+            (node, clerks::submit(world, clerk, Request::Scan(Range::default()), end_us.saturating_sub(world.now_us)))
         };
         let scans: Vec<(usize, usize)> = nodes.drain(..).map(|node| scan(world, node)).collect();
         world.until(end_us + 1, has_converged);

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use checker::{Answer as Told, Call as Asked, History, Op};
-use clerk::{Answer, Ask, ClerkError, Range, Reason};
+use checker::{Answer as RecordedAnswer, Call as RecordedCall, History, Op};
+use clerk::{Answer, ClerkError, Range, Reason, Request};
 use raft::Index;
-use wire::client::{Request, WriteOutcome, Written};
+use wire::client::{WriteOutcome, Written};
 use wire::command::Command;
 use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
 use wire::{ClaimState, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, Op as Write, RejectedReason, Transaction};
@@ -31,8 +31,8 @@ const LAST_WRITE_AGAIN_US: u64 = 100_000;
 const NEVER_WRITTEN: &[u8] = b"never written";
 
 /// A request has reached a node.
-pub(crate) fn note_request(world: &mut World, request: &Request<'_>) {
-    if let Request::Write { command } = request
+pub(crate) fn note_request(world: &mut World, request: &wire::Request<'_>) {
+    if let wire::Request::Write { command } = request
         && let Ok(Command::Write { call, .. }) = Command::decode(command)
     {
         let is_first = world.clerks.asked.insert((call.session, call.seq));
@@ -63,15 +63,15 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             check_write(call, written, ledger);
             report.committed += u64::from(written.outcome == WriteOutcome::Committed);
             report.checks_failed += u64::from(matches!(written.outcome, WriteOutcome::CheckFailed(_)));
-            if granted_ttl_ms(&call.ask).is_some()
+            if granted_ttl_ms(&call.request).is_some()
                 && matches!(written.outcome, WriteOutcome::Done | WriteOutcome::Waiting | WriteOutcome::Swapped | WriteOutcome::Committed)
             {
                 world.clerks.asks.granted(LeaseId::granted_at(written.position));
             }
-            if matches!(call.ask.op(), Some(Write::Lock(LockOp::Claim { .. }))) {
+            if matches!(call.request.op(), Some(Write::Lock(LockOp::Claim { .. }))) {
                 world.clerks.asks.claimed(written.position);
             }
-            for key in call.ask.op().map(|op| op.keys()).unwrap_or_default() {
+            for key in call.request.op().map(|op| op.keys()).unwrap_or_default() {
                 report.longest_key = report.longest_key.max(key.len());
                 let value = ledger.value_at(key, written.position).map(|value| (&value.value[..], value.version));
                 report.longest_value = report.longest_value.max(value.map_or(0, |(value, _)| value.len()));
@@ -80,7 +80,9 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         }
         Ok(Answer::Value { value, position } | Answer::StaleValue { value, position, .. }) => {
             report.reads += 1;
-            let (Ask::Get { key } | Ask::GetStale { key }) = &call.ask else { panic!("a value answers a get: {:?}", call.ask) };
+            let (Request::Get { key } | Request::GetStale { key }) = &call.request else {
+                panic!("a value answers a get: {:?}", call.request)
+            };
             let known = ledger.value_at(key, *position);
             must!(
                 value.clone().map(timeless).as_ref() == known,
@@ -94,9 +96,9 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         Ok(Answer::Page { page, .. }) => {
             report.scans += 1;
             let shown = page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version));
-            let differs = match &call.ask {
-                Ask::Scan(range) => first_difference(shown, expected(range, page.position, ledger)),
-                Ask::GetMany { keys, .. } => {
+            let differs = match &call.request {
+                Request::Scan(range) => first_difference(shown, expected(range, page.position, ledger)),
+                Request::GetMany { keys, .. } => {
                     let value = |key: &'_ Vec<u8>| ledger.value_at(key, page.position).map(|value| (value.value.clone(), value.version));
                     let known: Vec<_> = keys.iter().filter_map(|key| Some((key, value(key)?))).collect();
                     first_difference(shown, known.iter().map(|(key, (value, version))| (&key[..], &value[..], *version)))
@@ -110,7 +112,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 page.position,
                 differs.unwrap_or_default()
             );
-            if let Ask::GetMany { keys, .. } = &call.ask {
+            if let Request::GetMany { keys, .. } = &call.request {
                 for key in keys {
                     world.clerks.asks.saw(key, ledger.value_at(key, page.position).map(|value| (&value.value[..], value.version)));
                 }
@@ -120,16 +122,18 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             }
         }
         Ok(Answer::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
-        Ok(Answer::Changed { .. }) if matches!(call.ask, Ask::PinLevel { .. }) => report.effects[Effect::LevelPinned] += 1,
-        Ok(Answer::Changed { .. }) => must!(!is_impossible(&call.ask), "an impossible change of the members is refused", "{call}"),
-        Err(ClerkError::Declined { .. }) => report.effects[Effect::ChangeRefused] += u64::from(is_impossible(&call.ask)),
+        Ok(Answer::Changed { .. }) if matches!(call.request, Request::PinLevel { .. }) => report.effects[Effect::LevelPinned] += 1,
+        Ok(Answer::Changed { .. }) => must!(!is_impossible(&call.request), "an impossible change of the members is refused", "{call}"),
+        Err(ClerkError::Declined { .. }) => report.effects[Effect::ChangeRefused] += u64::from(is_impossible(&call.request)),
         Ok(Answer::Changes { position, changes }) => {
             report.changes += changes.len() as u64;
             watches::check(call, *position, changes, ledger);
         }
         Err(ClerkError::PositionGone { .. }) => report.positions_gone += 1,
         Ok(Answer::Claim(state)) => {
-            let Ask::WaitLock { name, token, .. } = &call.ask else { panic!("it answers who waits for a lock: {:?}", call.ask) };
+            let Request::WaitLock { name, token, .. } = &call.request else {
+                panic!("it answers who waits for a lock: {:?}", call.request)
+            };
             let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
             // Once it holds the lock, it does so until it ends.
             let is_true = match state {
@@ -163,7 +167,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         }
         Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }) => {
             report.too_long += 1;
-            let Some(Write::Append { key, value }) = call.ask.op() else { panic!("it was not too long when it was sent: {call}") };
+            let Some(Write::Append { key, value }) = call.request.op() else { panic!("it was not too long when it was sent: {call}") };
             let longest = ledger.longest(key);
             must!(
                 VALUE_LEN_MAX < longest + value.len(),
@@ -172,12 +176,12 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             );
         }
         Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => {
-            let Ask::GetMany { keys, .. } = &call.ask else { panic!("it was not too large when it was sent: {call}") };
+            let Request::GetMany { keys, .. } = &call.request else { panic!("it was not too large when it was sent: {call}") };
             let longest: usize = keys.iter().map(|key| ledger.longest(key)).sum();
             must!(VALUES_LEN_MAX < longest, "only values that are too large together are refused", "{call}: at most {longest} bytes");
         }
         Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
-            let is_new = call.ask.op().is_some_and(|op| op.level() > 1);
+            let is_new = call.request.op().is_some_and(|op| op.level() > 1);
             must!(is_new, "only an operation above the level is refused because of it", "{call}");
         }
         Err(error) => {
@@ -192,8 +196,8 @@ pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
     for call in &world.clerks.calls {
         let Some(Ok(Answer::Written(written))) = &call.outcome else { continue };
         let grants = LeaseId::granted_at(written.position) == lease;
-        let ttl_ms = match call.ask.op() {
-            _ if grants => granted_ttl_ms(&call.ask),
+        let ttl_ms = match call.request.op() {
+            _ if grants => granted_ttl_ms(&call.request),
             Some(Write::Lease(LeaseOp::Keep { lease: kept })) if kept == lease && written.outcome == WriteOutcome::Done => {
                 ttl_ms(world, lease)
             }
@@ -213,7 +217,7 @@ pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
 /// The time of a lease that a clerk has got.
 fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
     world.clerks.calls.iter().find_map(|call| match &call.outcome {
-        Some(Ok(Answer::Written(written))) if LeaseId::granted_at(written.position) == lease => granted_ttl_ms(&call.ask),
+        Some(Ok(Answer::Written(written))) if LeaseId::granted_at(written.position) == lease => granted_ttl_ms(&call.request),
         _ => None,
     })
 }
@@ -222,7 +226,7 @@ fn ttl_ms(world: &World, lease: LeaseId) -> Option<u64> {
 fn check_forgotten(world: &World, place: usize) {
     let call = &world.clerks.calls[place];
     let Some(Err(ClerkError::Unknown { resume: None, endpoints })) = &call.outcome else { return };
-    if call.ask.op().is_none() {
+    if call.request.op().is_none() {
         return; // a request of an operator has no session
     }
     let is_forgotten = endpoints.iter().any(|tried| tried.reason == Reason::SessionExpired);
@@ -232,8 +236,8 @@ fn check_forgotten(world: &World, place: usize) {
 }
 
 /// The time of the lease that this call grants.
-fn granted_ttl_ms(ask: &Ask) -> Option<u64> {
-    match ask.op()? {
+fn granted_ttl_ms(request: &Request) -> Option<u64> {
+    match request.op()? {
         Write::Lease(LeaseOp::Grant { ttl_ms }) => Some(ttl_ms),
         op => own_ttl_ms(&op),
     }
@@ -254,7 +258,7 @@ fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
         "{call} was answered with the result of the entry at {at}, {}",
         identity.map_or("which is no write".into(), |identity| Named(identity).to_string())
     );
-    let Some(op) = call.ask.op() else { panic!("a read was answered as a write: {:?}", call.ask) };
+    let Some(op) = call.request.op() else { panic!("a read was answered as a write: {:?}", call.request) };
     let changed = {
         use WriteOutcome::{Committed, Deleted, DeletedMany, Done, Incremented, Swapped, Waiting};
         matches!(written.outcome, Done | Waiting | Deleted | Swapped | Incremented(_) | Committed | DeletedMany(1..))
@@ -292,7 +296,7 @@ fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
 pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> History {
     let mut history = History::new();
     // The end of a lease deletes keys, and new keys begin above the versions of deleted ones. The checker cannot know that; the ledger does.
-    let has_leases = calls.iter().any(|call| call.ask.op().is_some_and(|op| op.keys().into_iter().any(is_leased)));
+    let has_leases = calls.iter().any(|call| call.request.op().is_some_and(|op| op.keys().into_iter().any(is_leased)));
     for mut operation in calls.iter().filter_map(|call| operation(call, ledger)) {
         operation.version = operation.version.filter(|_| !has_leases);
         history.push(operation).expect("an operation that can be");
@@ -304,81 +308,83 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     let effect = call.identities.iter().find_map(|identity| Some((*identity, ledger?.effect(identity)?)));
     let returned_ns = call.returned_us.map(|at_us| at_us * 1_000);
     let op = |asked| Op::new(1_000 * call.clerk + call.unknown_count, asked, call.called_us * 1_000);
-    let write = call.ask.op();
+    let write = call.request.op();
     match write {
         Some(Write::PutLeased { .. } | Write::DeletePrefix { .. } | Write::Lease(_) | Write::Lock(_) | Write::User(_)) => return None,
         Some(Write::Transaction(transaction)) if transaction.writes().all(|write| is_leased(write.key())) => return None,
         _ => {}
     }
-    let mut op = match (&call.ask, call.outcome.as_ref()) {
+    let mut op = match (&call.request, call.outcome.as_ref()) {
         (
-            Ask::GetStale { .. }
-            | Ask::GetMany { stale: true, .. }
-            | Ask::Scan(Range { stale: true, .. } | Range { keys_only: true, .. })
-            | Ask::ScanNext { .. }
-            | Ask::Watch { .. }
-            | Ask::Status { .. }
-            | Ask::ChangeMembers(_)
-            | Ask::TransferLeader { .. }
-            | Ask::PinLevel { .. }
-            | Ask::Leases { .. }
-            | Ask::WaitLock { .. }
-            | Ask::Locks { .. }
-            | Ask::Users
-            | Ask::Backup { .. }
-            | Ask::WhoAmI,
+            Request::GetStale { .. }
+            | Request::GetMany { stale: true, .. }
+            | Request::Scan(Range { stale: true, .. } | Range { keys_only: true, .. })
+            | Request::ScanNext { .. }
+            | Request::Watch { .. }
+            | Request::Status { .. }
+            | Request::ChangeMembers(_)
+            | Request::TransferLeader { .. }
+            | Request::PinLevel { .. }
+            | Request::Leases { .. }
+            | Request::WaitLock { .. }
+            | Request::Locks { .. }
+            | Request::Users
+            | Request::Backup { .. }
+            | Request::WhoAmI,
             _,
         ) => return None,
-        (Ask::Get { key }, _) if is_leased(key) => return None,
-        (Ask::Scan(_), Some(Ok(Answer::Page { page, .. })))
+        (Request::Get { key }, _) if is_leased(key) => return None,
+        (Request::Scan(_), Some(Ok(Answer::Page { page, .. })))
             if page.items.iter().any(|item| is_leased(&item.key) || item.key.starts_with(crate::clients::hostile::PREFIX)) =>
         {
             return None;
         }
-        (Ask::Get { key }, Some(Ok(Answer::Value { value, position }))) => {
-            let answer = Told::Value(value.as_ref().map(|value| as_read(key, &value.value)));
+        (Request::Get { key }, Some(Ok(Answer::Value { value, position }))) => {
+            let answer = RecordedAnswer::Value(value.as_ref().map(|value| as_read(key, &value.value)));
             let version = value.as_ref().map_or(0, |value| value.version);
-            Op { version: Some(version), ..op(Asked::Get { key: shorten(key) }).ok(returned_ns?, answer).at(position.0) }
+            Op { version: Some(version), ..op(RecordedCall::Get { key: shorten(key) }).ok(returned_ns?, answer).at(position.0) }
         }
-        (Ask::Scan(range), Some(Ok(Answer::Page { page, .. }))) => {
-            let asked = Asked::Scan { from: Some(shorten(&range.from)), to: range.to.as_deref().map(shorten), limit: range.limit };
+        (Request::Scan(range), Some(Ok(Answer::Page { page, .. }))) => {
+            let asked = RecordedCall::Scan { from: Some(shorten(&range.from)), to: range.to.as_deref().map(shorten), limit: range.limit };
             let items = page.items.iter().map(|item| (shorten(&item.key), as_read(&item.key, &item.value))).collect();
-            op(asked).ok(returned_ns?, Told::List(items)).at(page.position.0)
+            op(asked).ok(returned_ns?, RecordedAnswer::List(items)).at(page.position.0)
         }
-        (Ask::GetMany { keys, .. }, Some(Ok(Answer::Page { page, .. }))) => {
+        (Request::GetMany { keys, .. }, Some(Ok(Answer::Page { page, .. }))) => {
             let items: BTreeMap<_, _> = page.items.iter().map(|item| (shorten(&item.key), as_read(&item.key, &item.value))).collect();
-            let asked = Asked::GetMany { keys: keys.iter().map(|key| shorten(key)).collect() };
-            op(asked).ok(returned_ns?, Told::List(items.into_iter().collect())).at(page.position.0)
+            let asked = RecordedCall::GetMany { keys: keys.iter().map(|key| shorten(key)).collect() };
+            op(asked).ok(returned_ns?, RecordedAnswer::List(items.into_iter().collect())).at(page.position.0)
         }
-        (Ask::Get { .. } | Ask::GetMany { .. } | Ask::Scan(_), _) => return None,
+        (Request::Get { .. } | Request::GetMany { .. } | Request::Scan(_), _) => return None,
         (_, Some(Ok(Answer::Written(written)))) if let Some(Write::Transaction(transaction)) = write => {
             let failed = if let WriteOutcome::CheckFailed(check) = written.outcome { Some(usize::from(check)) } else { None };
             let asked = transaction_asked(transaction, failed, ledger);
             match (&asked, written.outcome) {
-                (_, WriteOutcome::Committed) => op(asked).ok(returned_ns?, Told::Done).at(written.position.0),
-                (Asked::Transaction { checks, .. }, WriteOutcome::CheckFailed(_)) => {
+                (_, WriteOutcome::Committed) => op(asked).ok(returned_ns?, RecordedAnswer::Done).at(written.position.0),
+                (RecordedCall::Transaction { checks, .. }, WriteOutcome::CheckFailed(_)) => {
                     let last = checks.len() - 1;
-                    op(asked).ok(returned_ns?, Told::CheckFailed(last)).at(written.position.0)
+                    op(asked).ok(returned_ns?, RecordedAnswer::CheckFailed(last)).at(written.position.0)
                 }
                 _ => op(asked).fail(returned_ns?), // a value would have been too long, or a lease has ended
             }
         }
-        (ask, Some(Ok(Answer::Written(written)))) => {
+        (request, Some(Ok(Answer::Written(written)))) => {
             let done = written.outcome;
             let answer = match write? {
-                Write::Delete { .. } => Told::Flag(done == WriteOutcome::Deleted),
-                Write::Cas { expect: Expect::Version(_), .. } if done == WriteOutcome::Swapped => Told::Done,
-                Write::Cas { .. } => Told::Flag(done == WriteOutcome::Swapped),
-                _ => Told::Done,
+                Write::Delete { .. } => RecordedAnswer::Flag(done == WriteOutcome::Deleted),
+                Write::Cas { expect: Expect::Version(_), .. } if done == WriteOutcome::Swapped => RecordedAnswer::Done,
+                Write::Cas { .. } => RecordedAnswer::Flag(done == WriteOutcome::Swapped),
+                _ => RecordedAnswer::Done,
             };
-            let asked = asked(ask, done == WriteOutcome::Swapped, ledger);
+            let asked = asked(request, done == WriteOutcome::Swapped, ledger);
             Op { version: Some(written.version), ..op(asked).ok(returned_ns?, answer).at(written.position.0) }
         }
-        (ask, Some(Err(ClerkError::NotDone { .. } | ClerkError::Rejected { .. }))) => op(asked(ask, false, ledger)).fail(returned_ns?),
-        (ask, _) => match effect {
-            Some((_, index)) => op(asked(ask, true, ledger)).at(index.0),
-            None if ledger.is_none() => op(asked(ask, true, ledger)),
-            None => op(asked(ask, false, ledger)).fail(call.called_us * 1_000),
+        (request, Some(Err(ClerkError::NotDone { .. } | ClerkError::Rejected { .. }))) => {
+            op(asked(request, false, ledger)).fail(returned_ns?)
+        }
+        (request, _) => match effect {
+            Some((_, index)) => op(asked(request, true, ledger)).at(index.0),
+            None if ledger.is_none() => op(asked(request, true, ledger)),
+            None => op(asked(request, false, ledger)).fail(call.called_us * 1_000),
         },
     };
     let identity = effect.map(|(identity, _)| identity).or(call.identities.last().copied());
@@ -390,29 +396,31 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
 
 /// A write as an operation of the checker, which does not support compare-and-swap by version. A successful one becomes a put with a checked
 /// version; a failed one becomes a compare-and-swap that expects a value which no client writes.
-fn asked(ask: &Ask, swapped: bool, ledger: Option<&Ledger>) -> Asked {
-    let write = ask.op().unwrap_or_else(|| panic!("no valid write: {ask:?}"));
+fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedCall {
+    let write = request.op().unwrap_or_else(|| panic!("no valid write: {request:?}"));
     if let Write::Transaction(transaction) = write {
         return transaction_asked(transaction, None, ledger);
     }
     let key = shorten(write.key().expect("it writes one key"));
     match write {
-        Write::Append { value, .. } => Asked::Append { key, value: shorten(value) },
-        Write::Delete { .. } => Asked::Delete { key },
-        Write::Incr { .. } => Asked::Append { key, value: STROKE.to_vec() },
-        Write::Cas { expect: Expect::Absent, value, .. } => Asked::Cas { key, expect: None, value: shorten(value) },
-        Write::Cas { expect: Expect::Value(expect), value, .. } => Asked::Cas { key, expect: Some(shorten(expect)), value: shorten(value) },
-        Write::Cas { expect: Expect::Version(_), value, .. } if !swapped => {
-            Asked::Cas { key, expect: Some(NEVER_WRITTEN.to_vec()), value: shorten(value) }
+        Write::Append { value, .. } => RecordedCall::Append { key, value: shorten(value) },
+        Write::Delete { .. } => RecordedCall::Delete { key },
+        Write::Incr { .. } => RecordedCall::Append { key, value: STROKE.to_vec() },
+        Write::Cas { expect: Expect::Absent, value, .. } => RecordedCall::Cas { key, expect: None, value: shorten(value) },
+        Write::Cas { expect: Expect::Value(expect), value, .. } => {
+            RecordedCall::Cas { key, expect: Some(shorten(expect)), value: shorten(value) }
         }
-        Write::Put { value, .. } | Write::Cas { value, .. } => Asked::Put { key, value: shorten(value) },
+        Write::Cas { expect: Expect::Version(_), value, .. } if !swapped => {
+            RecordedCall::Cas { key, expect: Some(NEVER_WRITTEN.to_vec()), value: shorten(value) }
+        }
+        Write::Put { value, .. } | Write::Cas { value, .. } => RecordedCall::Put { key, value: shorten(value) },
         other => panic!("the checker does not know {other:?}"),
     }
 }
 
 /// A transaction as an operation of the checker, which only compares values, and does not see keys with leases. The ledger knows the value of a version; other conditions are left out.
 /// `failed`: the check that did not hold; it becomes the last one.
-fn transaction_asked(transaction: Transaction<'_>, failed: Option<usize>, ledger: Option<&Ledger>) -> Asked {
+fn transaction_asked(transaction: Transaction<'_>, failed: Option<usize>, ledger: Option<&Ledger>) -> RecordedCall {
     let expected = |key: &[u8], condition: Condition<'_>| match condition {
         Condition::Absent => Some(None),
         Condition::Value(value) => Some(Some(as_read(key, value))),
@@ -427,11 +435,11 @@ fn transaction_asked(transaction: Transaction<'_>, failed: Option<usize>, ledger
     let write = |write: KeyWrite<'_>| {
         let key = shorten(write.key());
         match write {
-            KeyWrite::Put { value, .. } | KeyWrite::PutLeased { value, .. } => Asked::Put { key, value: shorten(value) },
-            KeyWrite::Append { value, .. } => Asked::Append { key, value: shorten(value) },
-            KeyWrite::Delete { .. } => Asked::Delete { key },
-            KeyWrite::Incr { .. } => Asked::Append { key, value: STROKE.to_vec() },
+            KeyWrite::Put { value, .. } | KeyWrite::PutLeased { value, .. } => RecordedCall::Put { key, value: shorten(value) },
+            KeyWrite::Append { value, .. } => RecordedCall::Append { key, value: shorten(value) },
+            KeyWrite::Delete { .. } => RecordedCall::Delete { key },
+            KeyWrite::Incr { .. } => RecordedCall::Append { key, value: STROKE.to_vec() },
         }
     };
-    Asked::Transaction { checks, writes: transaction.writes().filter(|write| !is_leased(write.key())).map(write).collect() }
+    RecordedCall::Transaction { checks, writes: transaction.writes().filter(|write| !is_leased(write.key())).map(write).collect() }
 }

@@ -1,6 +1,6 @@
 //! Judges the answers to watches: all changes between two positions, each once, in the order of the log.
 
-use clerk::{Ask, Change, ChangeKind};
+use clerk::{Change, ChangeKind, Request};
 use raft::Index;
 use wire::Value;
 
@@ -14,7 +14,7 @@ type Known<'a> = (Index, &'a [u8], Option<&'a Value>, Option<&'a Value>);
 
 /// `call` was told of these changes, and that there are no others up to `position`.
 pub(crate) fn check(call: &Call, position: Index, changes: &[Change], ledger: &Ledger) {
-    let Ask::Watch { range, since, .. } = &call.ask else { panic!("changes answer a watch: {:?}", call.ask) };
+    let Request::Watch { range, since, .. } = &call.request else { panic!("changes answer a watch: {:?}", call.request) };
     let is_ordered = *since <= position && changes.is_sorted_by_key(|change| change.position);
     must!(is_ordered, "a watch returns changes in the order of the log", "{call}: {changes:?} up to {position}");
     let is_watched = |(at, key, ..): &Known<'_>| *since < *at && *at <= position && range.to.as_ref().is_none_or(|to| *key < &to[..]);

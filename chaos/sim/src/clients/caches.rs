@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use clerk::cache::{Job, Upkeep};
 use clerk::core::Core;
-use clerk::{Answer, Ask, CallNumber, ClerkError, Range, Reading};
+use clerk::{Answer, CallNumber, ClerkError, Range, Reading, Request};
 use fastrand::Rng;
 use raft::Index;
 use wire::{Condition, KeyWrite, Op, OwnedTransaction, Value, WriteOutcome};
@@ -103,8 +103,8 @@ impl Cache {
         {
             self.upkeep.leave(self.clock_us(now_us));
         }
-        while let Some((job, ask, timeout_us)) = self.upkeep.next(self.clock_us(now_us)) {
-            self.jobs.insert(core.submit(now_us, ask, timeout_us), job);
+        while let Some((job, request, timeout_us)) = self.upkeep.next(self.clock_us(now_us)) {
+            self.jobs.insert(core.submit(now_us, request, timeout_us), job);
         }
         let due_us = (self.upkeep.due_us()?.saturating_sub(self.ahead_us) * 1_000 / self.rate_permille + 1).max(now_us);
         if self.due_us.is_some_and(|known_us| now_us < known_us && known_us <= due_us) {
@@ -138,7 +138,7 @@ impl Cache {
     }
 
     /// What is buffered as a write, if somebody waits for it or there is enough.
-    pub(crate) fn take_buffer(&mut self) -> Option<(Ask, OwnWrite)> {
+    pub(crate) fn take_buffer(&mut self) -> Option<(Request, OwnWrite)> {
         let is_due = self.upkeep.is_unwanted() || self.buffer.written.len() > 1;
         if !is_due || self.buffer.written.is_empty() || self.upkeep.token() != Some(self.buffer.token) {
             return None;
@@ -177,10 +177,10 @@ impl Cache {
     }
 
     /// The clerk has read this from the cluster.
-    pub(crate) fn learn(&mut self, ask: &Ask, outcome: &Result<Answer, ClerkError>) {
-        match (ask, outcome) {
-            (Ask::Get { key }, Ok(Answer::Value { value, position })) => self.upkeep.has_read(*position, key.clone(), value.clone()),
-            (Ask::Scan(range), Ok(Answer::Page { page, .. })) if *range == Range::prefix(self.prefix) => {
+    pub(crate) fn learn(&mut self, request: &Request, outcome: &Result<Answer, ClerkError>) {
+        match (request, outcome) {
+            (Request::Get { key }, Ok(Answer::Value { value, position })) => self.upkeep.has_read(*position, key.clone(), value.clone()),
+            (Request::Scan(range), Ok(Answer::Page { page, .. })) if *range == Range::prefix(self.prefix) => {
                 self.upkeep.has_read_all(page.position, page.items.clone());
             }
             _ => {}
@@ -200,12 +200,12 @@ impl Cache {
     }
 
     /// The same write as a transaction that checks the claim, if there is one.
-    pub(crate) fn check_claim(&mut self, ask: &Ask) -> Option<(Ask, OwnWrite)> {
+    pub(crate) fn check_claim(&mut self, request: &Request) -> Option<(Request, OwnWrite)> {
         if self.is_exclusive {
             return None; // it would overtake what is buffered
         }
         let mut transaction = OwnedTransaction::default();
-        match ask.op()? {
+        match request.op()? {
             Op::Transaction(asked) => {
                 asked.checks().for_each(|check| transaction.check(check.key, check.condition));
                 asked.writes().for_each(|write| transaction.write(write));
@@ -266,7 +266,7 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
         if cache.write_later(world.now_us, &key, value.as_bytes()) {
             world.report.buffered_writes += 1;
         } else {
-            clerks::submit(world, number, Ask::Get { key }, BUFFER_TIMEOUT_US); // next time it is known
+            clerks::submit(world, number, Request::Get { key }, BUFFER_TIMEOUT_US); // next time it is known
         }
     }
     write_buffer(world, number);
@@ -276,8 +276,8 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
 /// Writes what a clerk has buffered, if it is due.
 pub(crate) fn write_buffer(world: &mut World, number: u64) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
-    if let Some((ask, write)) = clerk.cache.as_mut().and_then(Cache::take_buffer) {
-        clerks::submit_checked(world, number, ask, Some(write), BUFFER_TIMEOUT_US);
+    if let Some((request, write)) = clerk.cache.as_mut().and_then(Cache::take_buffer) {
+        clerks::submit_checked(world, number, request, Some(write), BUFFER_TIMEOUT_US);
     }
 }
 
@@ -295,8 +295,8 @@ pub(crate) fn check_buffered(world: &World, number: u64, found: &[(Vec<u8>, Opti
 }
 
 /// What a clerk's memory has for this call, if that is possible.
-pub(crate) fn read_cached(world: &mut World, number: u64, ask: &Ask) -> Option<Answer> {
-    let Ask::Get { key } = ask else { return None };
+pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> Option<Answer> {
+    let Request::Get { key } = request else { return None };
     world.clerks.living.get(&number)?.cache.as_ref()?.set_used(key);
     let value = read_memory(world, number, key)?;
     // The memory may have been filled long before, and shows the state of this moment.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use clerk::core::{Action, ConnectionId, Core, CoreConfig};
-use clerk::{Answer, Ask, CallNumber, ClerkError, Page, Token};
+use clerk::{Answer, CallNumber, ClerkError, Page, Request, ResumeToken};
 use fastrand::Rng;
 use raft::Index;
 use wire::client::Reply;
@@ -17,10 +17,10 @@ use crate::checks::ledger::{Identity, Ledger};
 use crate::clients::caches::{Cache, OwnWrite};
 use crate::clients::connections::Connections;
 use crate::clients::follower::Follower;
-use crate::clients::workload::{Asks, range};
+use crate::clients::workload::{RequestGenerator, range};
 use crate::clients::{caches, connections};
 use crate::faults::recovery;
-use crate::report::trace::{Seconds, tell};
+use crate::report::trace::{Seconds, record};
 use crate::report::words::{Scans, ShowOp, shown};
 use crate::world::World;
 use crate::world::event::{Due, Event};
@@ -39,7 +39,7 @@ pub(crate) struct Clerks {
     pub(crate) last_clerk: u64,
     /// All calls, in the order in which they were made.
     pub(crate) calls: Vec<Call>,
-    pub(crate) asks: Asks,
+    pub(crate) asks: RequestGenerator,
     /// The number of tokens that will still be used to resume a call.
     pub(crate) resumes_due: usize,
     /// Writes that a node has received.
@@ -72,7 +72,7 @@ pub(crate) struct Clerk {
 pub(crate) struct Call {
     pub(crate) clerk: u64,
     pub(crate) unknown_count: u64,
-    pub(crate) ask: Ask,
+    pub(crate) request: Request,
     pub(crate) called_us: u64,
     pub(crate) deadline_us: u64,
     /// `None`: it is pending, or its clerk was lost.
@@ -95,19 +95,19 @@ pub(crate) struct Call {
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "c{} ", self.clerk)?;
-        match &self.ask {
-            Ask::Get { key } => write!(f, "get {}", shown(key))?,
-            Ask::GetStale { key } => write!(f, "get {} --stale", shown(key))?,
-            Ask::GetMany { keys, .. } => write!(f, "get {}", keys.iter().map(|key| shown(key)).collect::<Vec<_>>().join(" "))?,
-            Ask::Scan(range) => Scans(range).fmt(f)?,
-            Ask::ScanNext { .. } => f.write_str("next page")?,
-            Ask::Watch { range, since, .. } => write!(f, "watch after {since}: {}", Scans(range))?,
-            Ask::Status { address } => write!(f, "status of {address}")?,
-            Ask::ChangeMembers(change) => write!(f, "{change:?}")?,
-            Ask::TransferLeader { to: Some(to) } => write!(f, "transfer-leader {to}")?,
-            Ask::TransferLeader { to: None } => f.write_str("transfer-leader")?,
-            Ask::PinLevel { level: Some(level) } => write!(f, "pin-level {level}")?,
-            Ask::PinLevel { level: None } => f.write_str("pin-level none")?,
+        match &self.request {
+            Request::Get { key } => write!(f, "get {}", shown(key))?,
+            Request::GetStale { key } => write!(f, "get {} --stale", shown(key))?,
+            Request::GetMany { keys, .. } => write!(f, "get {}", keys.iter().map(|key| shown(key)).collect::<Vec<_>>().join(" "))?,
+            Request::Scan(range) => Scans(range).fmt(f)?,
+            Request::ScanNext { .. } => f.write_str("next page")?,
+            Request::Watch { range, since, .. } => write!(f, "watch after {since}: {}", Scans(range))?,
+            Request::Status { address } => write!(f, "status of {address}")?,
+            Request::ChangeMembers(change) => write!(f, "{change:?}")?,
+            Request::TransferLeader { to: Some(to) } => write!(f, "transfer-leader {to}")?,
+            Request::TransferLeader { to: None } => f.write_str("transfer-leader")?,
+            Request::PinLevel { level: Some(level) } => write!(f, "pin-level {level}")?,
+            Request::PinLevel { level: None } => f.write_str("pin-level none")?,
             write => ShowOp(&write.op().expect("all else writes")).fmt(f)?,
         }
         write!(f, ", called at {} s", Seconds(self.called_us))
@@ -132,7 +132,7 @@ impl Clerks {
             told: BTreeMap::new(),
             last_clerk: 0,
             calls: Vec::new(),
-            asks: Asks::default(),
+            asks: RequestGenerator::default(),
             resumes_due: 0,
             asked: BTreeSet::new(),
             ledger: Ledger::default(),
@@ -266,25 +266,25 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
 }
 
 /// Begins a call; returns its index in `clerks.calls`.
-pub(crate) fn submit(world: &mut World, number: u64, ask: Ask, timeout_us: u64) -> usize {
-    if let Some(answer) = caches::read_cached(world, number, &ask) {
-        let place = note_call(world, number, ask, timeout_us);
+pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_us: u64) -> usize {
+    if let Some(answer) = caches::read_cached(world, number, &request) {
+        let place = note_call(world, number, request, timeout_us);
         let record = &mut world.clerks.calls[place];
         (record.returned_us, record.outcome) = (Some(world.now_us), Some(Ok(answer)));
         history::note_outcome(world, place);
         return place;
     }
     let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
-    let checked = clerk.cache.as_mut().and_then(|cache| cache.check_claim(&ask));
-    let (ask, own_write) = checked.map_or((ask, None), |(ask, write)| (ask, Some(write)));
-    submit_checked(world, number, ask, own_write, timeout_us)
+    let checked = clerk.cache.as_mut().and_then(|cache| cache.check_claim(&request));
+    let (request, own_write) = checked.map_or((request, None), |(request, write)| (request, Some(write)));
+    submit_checked(world, number, request, own_write, timeout_us)
 }
 
 /// `own_write`: it checks the clerk's own claim.
-pub(crate) fn submit_checked(world: &mut World, number: u64, ask: Ask, own_write: Option<OwnWrite>, timeout_us: u64) -> usize {
-    let place = note_call(world, number, ask.clone(), timeout_us);
+pub(crate) fn submit_checked(world: &mut World, number: u64, request: Request, own_write: Option<OwnWrite>, timeout_us: u64) -> usize {
+    let place = note_call(world, number, request.clone(), timeout_us);
     let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
-    let call = clerk.core.submit(world.now_us, ask, timeout_us);
+    let call = clerk.core.submit(world.now_us, request, timeout_us);
     clerk.in_flight.insert(call, place);
     if let (Some(cache), Some(write)) = (&mut clerk.cache, own_write) {
         cache.submitted(call, write);
@@ -293,12 +293,12 @@ pub(crate) fn submit_checked(world: &mut World, number: u64, ask: Ask, own_write
     place
 }
 
-fn note_call(world: &mut World, number: u64, ask: Ask, timeout_us: u64) -> usize {
+fn note_call(world: &mut World, number: u64, request: Request, timeout_us: u64) -> usize {
     let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
     world.clerks.calls.push(Call {
         clerk: number,
         unknown_count: clerk.unknown_count,
-        ask,
+        request,
         called_us: world.now_us,
         deadline_us: world.now_us + timeout_us,
         returned_us: None,
@@ -314,7 +314,7 @@ fn note_call(world: &mut World, number: u64, ask: Ask, timeout_us: u64) -> usize
 }
 
 /// Passes an event to a clerk, if it still exists.
-pub(crate) fn tell(world: &mut World, number: u64, event: impl FnOnce(&mut Core, u64)) {
+pub(crate) fn record(world: &mut World, number: u64, event: impl FnOnce(&mut Core, u64)) {
     if let Some(clerk) = world.clerks.living.get_mut(&number) {
         event(&mut clerk.core, world.now_us);
         pump(world, number);
@@ -421,7 +421,7 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
             record.items.append(&mut page.items);
             if let Some(cursor) = next {
                 let timeout_us = record.deadline_us.saturating_sub(world.now_us);
-                let next = clerk.core.submit(world.now_us, Ask::ScanNext { cursor }, timeout_us);
+                let next = clerk.core.submit(world.now_us, Request::ScanNext { cursor }, timeout_us);
                 clerk.in_flight.insert(next, place);
                 return;
             }
@@ -434,7 +434,7 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
     clerk.unknown_count += u64::from(matches!(outcome, Err(ClerkError::Unknown { .. })));
     let token = outcome.as_ref().err().and_then(ClerkError::resume).copied();
     if let Some(cache) = &mut clerk.cache {
-        cache.learn(&record.ask, &outcome);
+        cache.learn(&record.request, &outcome);
     }
     record.outcome = Some(outcome);
     // A script itself decides which calls are resumed.
@@ -446,7 +446,7 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
 
 // Tokens.
 
-fn maybe_resume_later(world: &mut World, place: usize, token: Token) {
+fn maybe_resume_later(world: &mut World, place: usize, token: ResumeToken) {
     let record = &mut world.clerks.calls[place];
     record.resumes += 1;
     if record.resumes <= RESUMES_MAX && world.clerks.rng.bool() {
@@ -454,7 +454,7 @@ fn maybe_resume_later(world: &mut World, place: usize, token: Token) {
     }
 }
 
-fn resume_later(world: &mut World, place: usize, token: Token) {
+fn resume_later(world: &mut World, place: usize, token: ResumeToken) {
     let rng = &mut world.clerks.rng;
     let longest_us = if rng.bool() { 200_000 } else { 4_000_000 };
     // A call that is resumed after the end of the faults is resumed soon, so that the run need not wait for it.
@@ -468,18 +468,18 @@ fn resume_later(world: &mut World, place: usize, token: Token) {
 
 /// Interrupts a load. It is resumed with another write; after that one, no earlier write of unknown outcome may take effect.
 fn interrupt_load(world: &mut World, number: u64) {
-    let ask = world.clerks.asks.next_write(&world.plan.workload, &mut world.clerks.rng);
-    let digest = Token::digest_of(&ask).expect("a write");
+    let request = world.clerks.asks.next_write(&world.plan.workload, &mut world.clerks.rng);
+    let digest = ResumeToken::digest_of(&request).expect("a write");
     let Some(clerk) = world.clerks.living.get_mut(&number).filter(|clerk| clerk.is_loader) else { return };
     let Some(token) = clerk.core.leave_session(digest) else { return };
-    let place = note_call(world, number, ask, 0);
+    let place = note_call(world, number, request, 0);
     let call = &mut world.clerks.calls[place];
     call.fence = Some((token.session, token.seq));
     world.report.fences += 1;
     resume_later(world, place, token);
 }
 
-fn resume(world: &mut World, place: usize, token: Token) {
+fn resume(world: &mut World, place: usize, token: ResumeToken) {
     world.clerks.resumes_due -= 1;
     if world.hosts.iter().all(|host| host.is_former || host.identity.cluster_id != token.cluster_id) {
         return; // the cluster of the token was lost
@@ -490,10 +490,10 @@ fn resume(world: &mut World, place: usize, token: Token) {
     let record = &mut world.clerks.calls[place];
     (record.outcome, record.returned_us) = (None, None);
     record.deadline_us = world.now_us + timeout_us;
-    let ask = record.ask.clone();
+    let request = record.request.clone();
     let clerk = world.clerks.living.get_mut(&number).expect("it was just added");
     clerk.is_guest = true;
-    let call = clerk.core.resume(world.now_us, ask, token, timeout_us);
+    let call = clerk.core.resume(world.now_us, request, token, timeout_us);
     clerk.in_flight.insert(call, place);
     pump(world, number);
 }
@@ -505,7 +505,7 @@ pub(crate) fn handle_due(world: &mut World, due: Due) {
         Due::Tick { clerk, at_us } => {
             let Some(due) = world.clerks.living.get_mut(&clerk).filter(|due| due.tick_us == Some(at_us)) else { return };
             due.tick_us = None;
-            tell(world, clerk, |core, now_us| core.tick(now_us));
+            record(world, clerk, |core, now_us| core.tick(now_us));
         }
         Due::Cache { clerk } => pump(world, clerk),
         Due::Call => call(world),
@@ -534,9 +534,9 @@ fn call(world: &mut World) {
         let rng = &mut world.clerks.rng;
         let timeout_us = if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
         let timeout_us = timeout_us.max(workload.write_us_max.unwrap_or(0));
-        let ask = world.clerks.asks.next(&workload, rng);
+        let request = world.clerks.asks.next(&workload, rng);
         if !caches::write_later(world, number) {
-            submit(world, number, ask, timeout_us);
+            submit(world, number, request, timeout_us);
         }
     }
     let mean_us = count * 1_000_000 / workload.calls_per_s;
@@ -564,11 +564,11 @@ fn clerk_fault(world: &mut World) {
         let us = rng.u64(0..4_000_000);
         if rng.bool() {
             cache.jump_ahead(us);
-            tell!(world, "the clock of c{number} jumps ahead by {us} us");
+            record!(world, "the clock of c{number} jumps ahead by {us} us");
             pump(world, number);
         } else {
             cache.paused_until_us = world.now_us + us;
-            tell!(world, "the cache of c{number} pauses for {us} us");
+            record!(world, "the cache of c{number} pauses for {us} us");
             world.after(us, Event::Clerks(Due::Cache { clerk: number }));
         }
         return next_clerk_fault(world);
@@ -582,7 +582,7 @@ fn clerk_fault(world: &mut World) {
             let is_cut = |node: &usize| leader.map_or_else(|| rng.bool(), |leader| *node != leader);
             let cut_from: BTreeSet<usize> = (0..world.hosts.len()).filter(is_cut).collect();
             let names: Vec<String> = cut_from.iter().map(|node| format!("n{}", node + 1)).collect();
-            tell!(world, "c{number} is cut off from {}", names.join(", "));
+            record!(world, "c{number} is cut off from {}", names.join(", "));
             let rng = &mut world.clerks.rng;
             let delay_us = rng.u64(50_000..3_000_000);
             if let Some(clerk) = world.clerks.living.get_mut(&number) {
@@ -596,7 +596,7 @@ fn clerk_fault(world: &mut World) {
             // The user interrupts the calls: each ends with what is known, and a token.
             let calls: Vec<CallNumber> = world.clerks.living[&number].in_flight.keys().copied().collect();
             for call in calls {
-                tell(world, number, |core, now_us| core.give_up(now_us, call));
+                record(world, number, |core, now_us| core.give_up(now_us, call));
             }
             interrupt_load(world, number);
             replace(world, place, false);
@@ -616,7 +616,7 @@ pub(crate) fn restart_clerks(world: &mut World) {
 
 fn replace(world: &mut World, place: usize, is_lost: bool) {
     world.report.clerks_lost += 1;
-    tell!(world, "c{} is killed{}", world.clerks.hired[place], if is_lost { " with its machine" } else { "" });
+    record!(world, "c{} is killed{}", world.clerks.hired[place], if is_lost { " with its machine" } else { "" });
     let follower = world.clerks.living.get_mut(&world.clerks.hired[place]).and_then(|clerk| clerk.follower.take());
     remove_clerk(world, world.clerks.hired[place], is_lost);
     world.clerks.hired[place] = hire(world, place, follower.map(Follower::continued));

@@ -18,7 +18,7 @@ use crate::cluster::NOBODY;
 use crate::machine::environment::Source;
 use crate::machine::process;
 use crate::network::addresses::Address;
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::report::words::{ShowReply, ShowRequest};
 use crate::world::World;
 use crate::world::event::{Event, Wire};
@@ -160,7 +160,7 @@ pub(crate) fn answer(world: &mut World, client: ClientId, request_id: u64, reply
     }
     let Some(connection) = world.clerks.connections.get(client.0) else { return };
     let (node, clerk) = (connection.node, connection.clerk);
-    tell!(world, "n{} -> c{clerk} {}", node + 1, ShowReply(reply));
+    record!(world, "n{} -> c{clerk} {}", node + 1, ShowReply(reply));
     let mut bytes = Vec::new();
     wire::encode_reply(request_id, reply, &mut bytes);
     send_down(world, client.0, bytes);
@@ -227,7 +227,7 @@ fn connect_requested(world: &mut World, number: u64) {
 fn tell_connected(world: &mut World, number: u64) {
     let Some(connection) = world.clerks.connections.get(number) else { return };
     let (clerk, id) = (connection.clerk, connection.id);
-    clerks::tell(world, clerk, |core, now_us| core.connected(now_us, id));
+    clerks::record(world, clerk, |core, now_us| core.connected(now_us, id));
 }
 
 fn flow_up(world: &mut World, number: u64) {
@@ -269,7 +269,7 @@ fn flow_down(world: &mut World, number: u64) {
     flow_on(world, number, |connection| &mut connection.down, Wire::Down(number));
     world.trace.bytes(&bytes);
     world.clerks.hears(clerk, node);
-    clerks::tell(world, clerk, |core, now_us| core.received(now_us, id, &bytes));
+    clerks::record(world, clerk, |core, now_us| core.received(now_us, id, &bytes));
 }
 
 /// Schedules the arrival of the remaining data.
@@ -288,7 +288,7 @@ fn read(world: &mut World, number: u64, (clerk, node): (u64, usize), input: &mut
     while let Some(frame) = input.buffer.next().expect("what a clerk sends are frames") {
         if input.is_greeted {
             let (request_id, request) = wire::decode_request(frame).expect("what a clerk asks is known");
-            tell!(world, "c{clerk} -> n{} {}", node + 1, ShowRequest(&request));
+            record!(world, "c{clerk} -> n{} {}", node + 1, ShowRequest(&request));
             history::note_request(world, &request);
             let id = world.hosts[node].identity.node;
             world.checker.asked(id, ClientId(number), request_id, &request);
@@ -360,7 +360,7 @@ fn tell_over(world: &mut World, number: u64) {
         why => Reason::Closed(why.into()),
     };
     world.clerks.forget(connection.clerk, connection.id);
-    clerks::tell(world, connection.clerk, |core, now_us| core.closed(now_us, connection.id, reason));
+    clerks::record(world, connection.clerk, |core, now_us| core.closed(now_us, connection.id, reason));
 }
 
 /// The clerk closes a connection, or is lost. Data that it sent before still arrives, unless its machine has failed too.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, Ask, CallNumber, Change, ChangeKind, ClerkError, Follow, Range, Update, WatchOptions};
+use clerk::{Answer, CallNumber, Change, ChangeKind, ClerkError, Range, Request, Update, WatchOptions, WatchState};
 use raft::Index;
 use wire::Item;
 
@@ -15,7 +15,7 @@ use crate::report::words::Scans;
 /// See the [module](self).
 pub(crate) struct Follower {
     range: Range,
-    follow: Follow,
+    follow: WatchState,
     pub(crate) call: Option<CallNumber>,
     /// The version and value of each key.
     view: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
@@ -26,17 +26,17 @@ pub(crate) struct Follower {
 impl Follower {
     pub(crate) fn new(range: Range) -> Follower {
         let range = Range { limit: None, ..range };
-        let follow = Follow::new(WatchOptions { range: range.clone(), since: None, with_state: true });
+        let follow = WatchState::new(WatchOptions { range: range.clone(), since: None, with_state: true });
         Follower { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
     }
 
     /// Another clerk goes on from the position that this one had reached.
     pub(crate) fn continued(self) -> Follower {
         let options = WatchOptions { range: self.range.clone(), since: self.follow.position(), with_state: true };
-        Follower { follow: Follow::new(options), call: None, ..self }
+        Follower { follow: WatchState::new(options), call: None, ..self }
     }
 
-    pub(crate) fn ask(&self) -> Ask {
+    pub(crate) fn ask(&self) -> Request {
         self.follow.ask()
     }
 

@@ -121,27 +121,29 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
             None => (key, Index((last.0 + 5).saturating_sub(rng.u64(0..10)).max(1))),
         };
         let (lease, stale, mut transaction) = (LeaseId::granted_at(token), rng.bool(), OwnedTransaction::default());
-        let mut ask = |request, is_forbidden| attempt(world, node, Some(request), None, is_forbidden, None);
+        let mut request = |request, is_forbidden| attempt(world, node, Some(request), None, is_forbidden, None);
         let (op, is_forbidden, guessed) = match kind {
             0..=11 => {
                 match kind {
-                    0 | 1 => ask(Request::Scan(Scan { stale, keys_only: false, from: &key[..2], to: Some(end), limit: None }), !is_own),
-                    2 => ask(
+                    0 | 1 => request(Request::Scan(Scan { stale, keys_only: false, from: &key[..2], to: Some(end), limit: None }), !is_own),
+                    2 => request(
                         Request::Watch(Watch { from: key, to: Some(key), since: token.min(last), keys_only: false, wait_ms: 3_000 }),
                         !is_own,
                     ),
-                    3 => ask(if stale { Request::GetStale { key } } else { Request::Get { key } }, !is_own),
-                    4 => ask(Request::GetMany { stale, keys: vec![key; rng.usize(1..=KEYS_MAX + 1)] }, !is_own),
-                    5 => ask(Request::ScanNext { scan: rng.u64(..2_000) }, false),
-                    6 => ask(Request::WaitLock { name, token, wait_ms: 100, unused: stale }, !name.starts_with(b"h")),
-                    7 => ask(if stale { Request::Leases { after: token.0 } } else { Request::Locks { from: b"", after: token } }, false),
-                    8 => ask(
+                    3 => request(if stale { Request::GetStale { key } } else { Request::Get { key } }, !is_own),
+                    4 => request(Request::GetMany { stale, keys: vec![key; rng.usize(1..=KEYS_MAX + 1)] }, !is_own),
+                    5 => request(Request::ScanNext { scan: rng.u64(..2_000) }, false),
+                    6 => request(Request::WaitLock { name, token, wait_ms: 100, unused: stale }, !name.starts_with(b"h")),
+                    7 => {
+                        request(if stale { Request::Leases { after: token.0 } } else { Request::Locks { from: b"", after: token } }, false)
+                    }
+                    8 => request(
                         Request::ChangeMembers { tried_after: None, change: MemberChange::Remove { name: "n1".to_owned(), force: true } },
                         true,
                     ),
-                    9 => ask(if stale { Request::TransferLeader { to: None } } else { Request::PinLevel { level: None } }, true),
-                    10 => ask(Request::Users, true),
-                    _ => ask([Request::Status, Request::Members, Request::WhoAmI][rng.usize(..3)].clone(), false),
+                    9 => request(if stale { Request::TransferLeader { to: None } } else { Request::PinLevel { level: None } }, true),
+                    10 => request(Request::Users, true),
+                    _ => request([Request::Status, Request::Members, Request::WhoAmI][rng.usize(..3)].clone(), false),
                 }
                 continue;
             }

@@ -1,6 +1,6 @@
 //! An operator: transfers leadership, replaces lost machines, and removes and adds members, one at a time.
 
-use clerk::{Ask, ClerkError};
+use clerk::{ClerkError, Request};
 use data::{Identity, InitialMember};
 use raft::DiskId;
 use wire::{Member, MemberChange};
@@ -11,7 +11,7 @@ use crate::faults::{inject, lost_majority};
 use crate::machine::disk::WatchedDisk;
 use crate::machine::process;
 use crate::plan::stream;
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
@@ -26,15 +26,15 @@ const LATE_US: u64 = 2_000_000;
 const NOBODY: &str = "n0";
 
 /// Whether no cluster can make this change.
-pub(crate) fn is_impossible(ask: &Ask) -> bool {
-    matches!(ask, Ask::ChangeMembers(MemberChange::Replace { old, .. }) if old == NOBODY)
+pub(crate) fn is_impossible(request: &Request) -> bool {
+    matches!(request, Request::ChangeMembers(MemberChange::Replace { old, .. }) if old == NOBODY)
 }
 
 /// Makes a request as `kvcli` does: with a client of its own, which tries all nodes. Returns its index in `clerks.calls`.
-pub(crate) fn ask_as_operator(world: &mut World, ask: Ask) -> usize {
+pub(crate) fn ask_as_operator(world: &mut World, request: Request) -> usize {
     let number = clerks::add_clerk(world, None);
     world.clerks.living.get_mut(&number).expect("it was just added").is_guest = true;
-    clerks::submit(world, number, ask, TIMEOUT_US)
+    clerks::submit(world, number, request, TIMEOUT_US)
 }
 
 /// A machine is lost with its disk. The operator replaces it after `down_us`.
@@ -54,13 +54,13 @@ pub(crate) fn remove_member(world: &mut World, node: usize, away_us: u64) {
     }
     let nobody = || NOBODY.to_owned();
     let impossible = MemberChange::Replace { old: nobody(), name: nobody(), peer_addr: format!("{NOBODY}:7217"), force: false };
-    ask_as_operator(world, Ask::ChangeMembers(impossible));
+    ask_as_operator(world, Request::ChangeMembers(impossible));
     world.member_change = Some(PendingChange { node, effect: Effect::MemberAdded, step: Step::Remove { call: None, away_us } });
     world.after(STEP_US, Event::Operator);
 }
 
 pub(crate) fn lose(world: &mut World, node: usize) {
-    tell!(world, "the machine of n{} is lost", node + 1);
+    record!(world, "the machine of n{} is lost", node + 1);
     process::kill(world, node, Death::Power, None);
     world.hosts[node].is_lost = true;
 }
@@ -81,7 +81,7 @@ pub(crate) fn operate(world: &mut World) {
         }
         Step::Remove { call: None, away_us } => {
             let remove = MemberChange::Remove { name, force: false };
-            Step::Remove { call: Some(ask_as_operator(world, Ask::ChangeMembers(remove))), away_us }
+            Step::Remove { call: Some(ask_as_operator(world, Request::ChangeMembers(remove))), away_us }
         }
         Step::Away => {
             lose(world, node);
@@ -95,7 +95,7 @@ pub(crate) fn operate(world: &mut World) {
                 true => MemberChange::Replace { old: name.clone(), name, peer_addr, force: false },
                 false => MemberChange::Add { name, peer_addr, learner: false },
             };
-            Step::Request(Some(ask_as_operator(world, Ask::ChangeMembers(change))))
+            Step::Request(Some(ask_as_operator(world, Request::ChangeMembers(change))))
         }
         Step::Remove { call: Some(call), away_us } => match &world.clerks.calls[call].outcome {
             None => step,
@@ -151,9 +151,9 @@ fn join(world: &mut World, node: usize) -> bool {
         disk_id: DiskId(u128::from(stream(world.plan.seed, &format!("join {node} {incarnation}")).u64(..))),
         members: invitation.members.into_iter().map(member).collect(),
     };
-    tell!(world, "a new machine joins as n{}, node {}", node + 1, identity.node.0);
+    record!(world, "a new machine joins as n{}, node {}", node + 1, identity.node.0);
     let mut disk = WatchedDisk::new();
-    data::init_empty(&mut disk, &identity).expect("an empty disk takes a node");
+    data::init_empty(&mut disk, &identity).expect("init succeeds on an empty disk");
     world.hosts[node].set_disk(identity, disk);
     process::start(world, node);
     true

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use clerk::core::Timeouts;
-use clerk::{Ask, Expect, Range};
+use clerk::{Expect, Range, Request};
 use fastrand::Rng;
 use node::Bounds;
 use raft::Index;
@@ -198,7 +198,7 @@ impl Workload {
 
 /// Draws the calls one by one. It remembers the values in replies, for calls that expect a certain value.
 #[derive(Default)]
-pub(crate) struct Asks {
+pub(crate) struct RequestGenerator {
     count: u64,
     short_lived_count: u64,
     seen: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
@@ -231,7 +231,7 @@ const CLAIMS_USED: usize = 4;
 /// So many leases are used at a time.
 const LEASES_USED: usize = 3;
 
-impl Asks {
+impl RequestGenerator {
     /// A recovered cluster may give the versions of lost writes to other values, so its clients must read again.
     pub(crate) fn forget_seen(&mut self) {
         self.seen.clear();
@@ -257,14 +257,14 @@ impl Asks {
         self.claims.drain(..self.claims.len().saturating_sub(CLAIMS_USED));
     }
 
-    fn lock(&self, lease: Option<LeaseId>, ttl_ms: u64, rng: &mut Rng) -> Ask {
+    fn lock(&self, lease: Option<LeaseId>, ttl_ms: u64, rng: &mut Rng) -> Request {
         let Some(token) = self.claims.get(rng.usize(0..2 * CLAIMS_USED)).copied() else {
             let lease = lease.filter(|_| rng.bool()).map_or(NewLease::Ttl { ttl_ms }, NewLease::from);
             return Op::Lock(LockOp::Claim { name: LOCK, shared: rng.bool(), lease }).into();
         };
         match rng.u32(0..3) {
             0 => Op::Lock(LockOp::Release { name: LOCK, token }).into(),
-            1 => Ask::WaitLock { name: LOCK.to_vec(), token, wait_ms: rng.u32(0..3_000), unused: false },
+            1 => Request::WaitLock { name: LOCK.to_vec(), token, wait_ms: rng.u32(0..3_000), unused: false },
             _ => {
                 let mut transaction = OwnedTransaction::default();
                 transaction.check(LOCK, Condition::Locked(token));
@@ -274,7 +274,7 @@ impl Asks {
         }
     }
 
-    fn lease(&self, rng: &mut Rng) -> Ask {
+    fn lease(&self, rng: &mut Rng) -> Request {
         let key = leased_key(rng.u8(0..LEASED_KEYS));
         let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
         let (lease, own) = (self.leases.get(rng.usize(0..LEASES_USED)).copied(), NewLease::Ttl { ttl_ms });
@@ -284,7 +284,7 @@ impl Asks {
             (Some(lease), 6) => Op::Lease(LeaseOp::Revoke { lease }).into(),
             (Some(lease), 7..10) => Op::PutLeased { key: &key, expect: None, lease: lease.into(), value: b"owned" }.into(),
             (_, 10) => Op::PutLeased { key: &key, expect: Some(Expect::Absent), lease: own, value: b"first" }.into(),
-            (_, 11..14) => Ask::Get { key },
+            (_, 11..14) => Request::Get { key },
             (_, 14) => Op::DeletePrefix { prefix: LEASED }.into(),
             (_, 18..) => self.lock(lease, ttl_ms, rng),
             (_, 15 | 16) => {
@@ -308,7 +308,7 @@ impl Asks {
     }
 
     /// The next call.
-    pub(crate) fn next(&mut self, workload: &Workload, rng: &mut Rng) -> Ask {
+    pub(crate) fn next(&mut self, workload: &Workload, rng: &mut Rng) -> Request {
         self.count += 1;
         let key = self.key(workload, rng);
         let Weights { get, put, append, delete, cas, incr, transaction, get_many, scan, get_stale, scan_stale, status, watch, bank, lease } =
@@ -321,14 +321,14 @@ impl Asks {
             is_this
         };
         if is(get) {
-            Ask::Get { key }
+            Request::Get { key }
         } else if is(put) {
             Op::Put { key: &key, value: &self.value(workload, rng) }.into()
         } else if is(append) {
             let enough = workload.long_value_len_max.map_or(VALUE_LEN_ENOUGH, |longest| longest + VALUE_LEN_ENOUGH);
             let is_long = self.seen.get(&key).is_some_and(|(value, _)| value.len() > enough);
             let (key, value) = (&key, &self.value(workload, rng));
-            Ask::from(if is_long { Op::Put { key, value } } else { Op::Append { key, value } })
+            Request::from(if is_long { Op::Put { key, value } } else { Op::Append { key, value } })
         } else if is(delete) {
             Op::Delete { key: &key }.into()
         } else if is(cas) {
@@ -340,29 +340,29 @@ impl Asks {
             Op::Cas { key: &key, expect, value: &self.value(workload, rng) }.into()
         } else if is(incr) {
             let key: Vec<u8> = COUNTER.into();
-            if rng.bool() { Op::Incr { key: &key, amount: 1 }.into() } else { Ask::Get { key } }
+            if rng.bool() { Op::Incr { key: &key, amount: 1 }.into() } else { Request::Get { key } }
         } else if is(transaction) {
             let transaction = self.transaction(&key, workload, rng);
             let op = Op::Transaction(transaction.borrow());
-            Ask::from(if op.validate().is_ok() { op } else { Op::Delete { key: &key } }) // with the longest keys and values it is too large
+            Request::from(if op.validate().is_ok() { op } else { Op::Delete { key: &key } }) // with the longest keys and values it is too large
         } else if is(get_many) {
             let keys = [key, COUNTER.into()].into_iter().chain((0..rng.u32(0..3)).map(|_| self.key(workload, rng))).collect();
-            Ask::GetMany { keys, stale: rng.u32(0..4) == 0 }
+            Request::GetMany { keys, stale: rng.u32(0..4) == 0 }
         } else if is(scan) {
-            Ask::Scan(range(workload, rng))
+            Request::Scan(range(workload, rng))
         } else if is(get_stale) {
-            Ask::GetStale { key }
+            Request::GetStale { key }
         } else if is(scan_stale) {
-            Ask::Scan(Range { stale: true, ..range(workload, rng) })
+            Request::Scan(Range { stale: true, ..range(workload, rng) })
         } else if is(watch) {
             let since = Index(self.position.0.saturating_sub(rng.u64(0..100)));
-            Ask::Watch { range: Range { limit: None, ..range(workload, rng) }, since, wait_ms: rng.u32(0..3_000) }
+            Request::Watch { range: Range { limit: None, ..range(workload, rng) }, since, wait_ms: rng.u32(0..3_000) }
         } else if is(lease) {
             self.lease(rng)
         } else if is(status) {
-            Ask::Status { address: Address::first(rng.usize(0..3)).for_clients() }
+            Request::Status { address: Address::first(rng.usize(0..3)).for_clients() }
         } else if rng.bool() {
-            Ask::GetMany { keys: bank::accounts().collect(), stale: rng.u32(0..4) == 0 }
+            Request::GetMany { keys: bank::accounts().collect(), stale: rng.u32(0..4) == 0 }
         } else {
             let seen = |key: &[u8]| self.seen.get(key).map(|(value, version)| Account { value: value.clone(), version: Some(*version) });
             let changes = bank::transfer(seen, &format!("w{}", self.count), rng);
@@ -397,11 +397,11 @@ impl Asks {
     }
 
     /// The next call that writes.
-    pub(crate) fn next_write(&mut self, workload: &Workload, rng: &mut Rng) -> Ask {
+    pub(crate) fn next_write(&mut self, workload: &Workload, rng: &mut Rng) -> Request {
         loop {
-            let ask = self.next(workload, rng);
-            if ask.is_write() {
-                return ask;
+            let request = self.next(workload, rng);
+            if request.is_write() {
+                return request;
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Clients of a scripted cluster: real Clerks, whose calls the script makes one at a time.
 
 use checker::Verdict;
-use clerk::{Answer, Ask, ClerkError};
+use clerk::{Answer, ClerkError, Request};
 
 use super::{Cluster, said};
 use crate::checks::history::history;
@@ -32,8 +32,8 @@ impl Cluster {
     }
 
     /// Begins a call.
-    pub fn ask(&mut self, clerk: ClerkId, ask: Ask, timeout_ms: u64) -> CallId {
-        CallId(said(failure::catch(|| clerks::submit(&mut self.world, clerk.0, ask, 1000 * timeout_ms))))
+    pub fn ask(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> CallId {
+        CallId(said(failure::catch(|| clerks::submit(&mut self.world, clerk.0, request, 1000 * timeout_ms))))
     }
 
     /// `None`: the call is pending.
@@ -48,18 +48,18 @@ impl Cluster {
     }
 
     /// Makes a call and waits for its end.
-    pub fn call(&mut self, clerk: ClerkId, ask: Ask, timeout_ms: u64) -> &Outcome {
-        let call = self.ask(clerk, ask, timeout_ms);
+    pub fn call(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> &Outcome {
+        let call = self.ask(clerk, request, timeout_ms);
         self.run_until(timeout_ms + 1, |cluster| cluster.outcome(call).is_some());
         self.outcome(call).expect("a call is over after its timeout")
     }
 
     /// Makes a call, which must succeed.
     #[track_caller]
-    pub fn done(&mut self, clerk: ClerkId, ask: Ask) -> Answer {
+    pub fn done(&mut self, clerk: ClerkId, request: Request) -> Answer {
         const TIMEOUT_MS: u64 = 10_000;
-        let asked = format!("{ask:?}");
-        match self.call(clerk, ask, TIMEOUT_MS) {
+        let asked = format!("{request:?}");
+        match self.call(clerk, request, TIMEOUT_MS) {
             Ok(answer) => answer.clone(),
             Err(error) => panic!("{asked}: {error}"),
         }

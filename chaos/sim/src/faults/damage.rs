@@ -15,7 +15,7 @@ use crate::faults::effects::Effect;
 use crate::faults::inject;
 use crate::faults::kind::FaultKind;
 use crate::machine::{Host, process};
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::Death;
 
@@ -42,7 +42,7 @@ pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_u
     host.disk.rot(&path, offset, rot, rng.u64(..));
     host.damage.get_or_insert_default().has_bad_copy |= !path.contains('/');
     world.report.effects[Effect::Damaged] += 1;
-    tell!(world, "n{}: {rot:?} at offset {offset} of {path}", node + 1);
+    record!(world, "n{}: {rot:?} at offset {offset} of {path}", node + 1);
 }
 
 /// Whether a power cut garbles a sector that this node is writing.
@@ -70,7 +70,7 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
     let opens_whole = Store::open(disk, &host.identity, Options::default()).is_ok_and(|(store, _)| store.damage().is_none());
     if opens_whole && !running.status().setup.unwrap_or_default().refilling {
         host.damage = None;
-        tell!(world, "the files of n{} are whole", node + 1);
+        record!(world, "the files of n{} are whole", node + 1);
     }
 }
 

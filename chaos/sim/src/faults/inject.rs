@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use clerk::Ask;
+use clerk::Request;
 use data::Identity;
 use raft::DiskId;
 
@@ -13,7 +13,7 @@ use crate::machine::disk::WatchedDisk;
 use crate::machine::process;
 use crate::network::{links, peers};
 use crate::plan::stream;
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
@@ -55,7 +55,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         return;
     }
     let fault = world.plan.faults[index].fault.clone();
-    tell!(world, "fault: {fault}");
+    record!(world, "fault: {fault}");
     match &fault {
         Fault::Kill { target, moment, down_us } => {
             for node in targets(world, *target) {
@@ -96,7 +96,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             world.report.cuts += u64::from(!links.is_empty());
             world.report.effects[Effect::LinkCut] += u64::from(!links.is_empty());
             world.network.cut(&links);
-            tell!(world, "the network is cut: {}", world.network);
+            record!(world, "the network is cut: {}", world.network);
             world.after(*for_us, Event::Mend { links: links.into() });
         }
         Fault::Reset { from, to } => reset_all(world, pairs(world, *from, *to)),
@@ -154,7 +154,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         Fault::Wipe { node, down_us } => wipe(world, *node, Some(*down_us), index),
         Fault::TransferLeader { to } => {
             let to = to.map(|to| world.hosts[targets(world, to)[0]].identity.name.clone());
-            operator::ask_as_operator(world, Ask::TransferLeader { to });
+            operator::ask_as_operator(world, Request::TransferLeader { to });
         }
         Fault::Stop { target, down_us } => {
             for node in targets(world, *target) {
@@ -170,7 +170,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             }
         }
         Fault::PinLevel { level } => {
-            operator::ask_as_operator(world, Ask::PinLevel { level: *level });
+            operator::ask_as_operator(world, Request::PinLevel { level: *level });
         }
         Fault::Move { nodes, exchange, down_us } => moves::move_machines(world, nodes, *exchange, down_us),
     }
@@ -238,7 +238,7 @@ pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number:
     }
     *(if world.formed { &mut world.report.late_wipes } else { &mut world.report.early_wipes }) += 1;
     world.report.effects[Effect::Wiped] += 1;
-    tell!(world, "the directory of n{} is deleted and created again", node + 1);
+    record!(world, "the directory of n{} is deleted and created again", node + 1);
     process::kill(world, node, Death::Process, down_us);
     // Members that joined later, and those of a recovered cluster, begin with an empty log.
     let is_first_member = world.former.is_none() && world.hosts[node].identity.node.0 <= world.hosts.len() as u64;
@@ -251,7 +251,7 @@ pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number:
     } else {
         data::init_empty(&mut disk, &identity)
     };
-    created.expect("an empty disk takes a node");
+    created.expect("init succeeds on an empty disk");
     world.checker.wiped(identity.node);
     host.set_disk(identity, disk);
     host.wiped = true;
@@ -266,7 +266,7 @@ pub(crate) fn may_lose_disk(world: &World, node: usize) -> bool {
 pub(crate) fn mend(world: &mut World, links: &Rc<[(usize, usize)]>) {
     if !world.calm {
         world.network.mend(links);
-        tell!(world, "a cut is over, cut now: {}", world.network);
+        record!(world, "a cut is over, cut now: {}", world.network);
         peers::cuts_healed(world);
     }
 }

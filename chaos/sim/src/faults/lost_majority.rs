@@ -24,7 +24,7 @@ use crate::machine::process;
 use crate::machine::process::too_old;
 use crate::plan::stream;
 use crate::report::failure::must;
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
@@ -93,14 +93,14 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let last = survivor.found_cluster(&mut disk, &new, |_, _| ()).expect("a disk with room takes the new cluster");
     ledger.ends_at(last.index, &new, &level, program);
     let common = ledger.common_with(&former_ledger);
-    tell!(
+    record!(
         world,
         "n{} is the first member of a new cluster with all entries up to {last}, as the old one had them up to {common}",
         best + 1
     );
     forget_calls(world, common);
     let checker = world.checker.of_new_cluster(last);
-    world.former = Some(Box::new(Former { checker: std::mem::replace(&mut world.checker, checker), ledger: former_ledger }));
+    world.former = Some(Box::new(LostCluster { checker: std::mem::replace(&mut world.checker, checker), ledger: former_ledger }));
     world.report.effects[Effect::ClusterRecovered] += 1;
 
     for node in 0..world.hosts.len() {
@@ -188,7 +188,7 @@ pub(crate) fn must_be_of_one_cluster(world: &World, one: usize, other: usize) {
 }
 
 /// What is known of the cluster that was lost.
-pub(crate) struct Former {
+pub(crate) struct LostCluster {
     pub(crate) checker: Checker,
     pub(crate) ledger: Ledger,
 }

@@ -9,7 +9,7 @@ use crate::faults::effects::Effect;
 use crate::machine::process;
 use crate::network::addresses::Address;
 use crate::network::links;
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
@@ -29,7 +29,7 @@ pub(crate) fn move_machines(world: &mut World, nodes: &[usize], exchange: bool, 
         } else {
             world.addresses.add(node)
         };
-        tell!(world, "n{} has moved to {}", node + 1, address.for_peers());
+        record!(world, "n{} has moved to {}", node + 1, address.for_peers());
         world.hosts[node].address = address;
         world.report.effects[Effect::AddressChanged] += 1;
     }
@@ -92,7 +92,7 @@ pub(crate) fn greet_seed(world: &mut World, node: usize, incarnation: u64) {
             return; // the answer says so
         }
         if links::exchange_hellos(world, node, machine, None) {
-            tell!(world, "n{} has found n{} at {}", node + 1, machine + 1, seed.for_peers());
+            record!(world, "n{} has found n{} at {}", node + 1, machine + 1, seed.for_peers());
             world.report.effects[Effect::SeedAnswered] += 1;
             let now = world.hosts[machine].clock.instant(world.now_us);
             world.network.peer_links(machine, node).peer_dialled(now);

@@ -11,9 +11,9 @@ use crate::machine::disk::Process;
 use crate::machine::process;
 use crate::network::peers;
 use crate::plan::network::LinkQuality;
-use crate::plan::{DiskPlan, Rest, Ticks};
+use crate::plan::{DiskPlan, MinorityState, Ticks};
 use crate::report::failure::{FailureKind, broken};
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::report::words::ended;
 use crate::world::World;
 use crate::world::event::{Death, Event};
@@ -33,7 +33,7 @@ const FORMED_US: u64 = 2_000_000;
 /// For runs whose majority was always healthy: every write must have been done in time.
 pub(crate) fn check_progress(world: &World) {
     let Some(write_us_max) = world.plan.workload.write_us_max else { return };
-    for call in world.clerks.calls.iter().filter(|call| call.ask.is_write() && call.called_us >= FORMED_US) {
+    for call in world.clerks.calls.iter().filter(|call| call.request.is_write() && call.called_us >= FORMED_US) {
         let due_us = call.called_us + write_us_max;
         let is_done = matches!(call.outcome, Some(Ok(_))) && call.returned_us <= Some(due_us);
         if !is_done && due_us <= world.now_us {
@@ -54,7 +54,7 @@ pub(crate) fn calm_core(world: &mut World) {
         true => sound.filter(|node| world.hosts[*node].damage.is_none()).take(world.plan.quorum()).collect(),
         false => (0..world.hosts.len()).collect(),
     };
-    tell!(world, "the faults are over for {}", world.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", "));
+    record!(world, "the faults are over for {}", world.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", "));
     world.network.heal();
     world.triggers = Triggers::default();
     for node in 0..world.hosts.len() {
@@ -73,7 +73,7 @@ pub(crate) fn calm_core(world: &mut World) {
 /// Ends the faults for all nodes.
 pub(crate) fn calm_all(world: &mut World) {
     world.core = (0..world.hosts.len()).collect();
-    tell!(world, "all faults are over");
+    record!(world, "all faults are over");
     world.network.heal();
     for node in 0..world.hosts.len() {
         calm_node(world, node);
@@ -109,17 +109,17 @@ fn calm_node(world: &mut World, node: usize) {
 fn apply_rest(world: &mut World, node: usize) {
     let node_count = world.hosts.len();
     let rest = world.plan.rest[node];
-    if world.hosts[node].process.is_none() && rest != Rest::Down {
+    if world.hosts[node].process.is_none() && rest != MinorityState::Down {
         process::start(world, node);
     }
     match rest {
-        Rest::Down => process::kill(world, node, Death::Process, None),
-        Rest::Paused if world.hosts[node].process.is_some() => process::pause(world, node, u64::MAX / 2),
-        Rest::Paused => {} // a disk that fails lets it start later: see `rests_paused`
-        Rest::CutOff => world.network.cut(&Cut::Isolate(Target::Node(node)).links(node_count, None)),
-        Rest::InboundCut => world.network.cut(&Cut::Inbound(Target::Node(node)).links(node_count, None)),
-        Rest::OutboundCut => world.network.cut(&Cut::Outbound(Target::Node(node)).links(node_count, None)),
-        Rest::Restless => {
+        MinorityState::Down => process::kill(world, node, Death::Process, None),
+        MinorityState::Paused if world.hosts[node].process.is_some() => process::pause(world, node, u64::MAX / 2),
+        MinorityState::Paused => {} // a disk that fails lets it start later: see `rests_paused`
+        MinorityState::CutOff => world.network.cut(&Cut::Isolate(Target::Node(node)).links(node_count, None)),
+        MinorityState::InboundCut => world.network.cut(&Cut::Inbound(Target::Node(node)).links(node_count, None)),
+        MinorityState::OutboundCut => world.network.cut(&Cut::Outbound(Target::Node(node)).links(node_count, None)),
+        MinorityState::Restless => {
             let quality = LinkQuality { loss_permille: 500, ..LinkQuality::GOOD };
             for peer in (0..node_count).filter(|peer| *peer != node) {
                 world.network.set_temporary_quality(node, peer, Some((u64::MAX, quality)));
@@ -133,12 +133,12 @@ fn apply_rest(world: &mut World, node: usize) {
 /// Whether a node is paused from its start on. It is outside the majority, and a fault of its disk may have delayed its start until now.
 /// Without the pause it could lead for ever, and no client would reach it.
 pub(crate) fn rests_paused(world: &World, node: usize) -> bool {
-    world.calm && !world.core.contains(&node) && world.plan.rest[node] == Rest::Paused
+    world.calm && !world.core.contains(&node) && world.plan.rest[node] == MinorityState::Paused
 }
 
 /// Whether this node may be restarted.
 pub(crate) fn may_start(world: &World, node: usize) -> bool {
-    world.core.contains(&node) || world.plan.rest[node] != Rest::Down
+    world.core.contains(&node) || world.plan.rest[node] != MinorityState::Down
 }
 
 pub(crate) fn kill_again(world: &mut World, node: usize) {

@@ -551,7 +551,7 @@ impl WatchedDisk {
 #[cfg(test)]
 mod tests {
     use data::{Identity, Options, Store};
-    use raft::{DiskId, EntryHeader, EntryKind, EntryMeta, Save, SaveToken};
+    use raft::{DiskId, EntryHeader, EntryKind, EntryMeta, Save, SaveId};
 
     use super::*;
 
@@ -561,7 +561,7 @@ mod tests {
         let entries: Vec<EntryMeta> = (first..first + 2).map(meta).collect();
         entries.iter().for_each(|entry| store.stage(entry.index, &[&header.encode(), b"x"]));
         let hard_state = HardState { term: Term(term), voted_for: None };
-        store.save(&Save { token: SaveToken(0), hard_state, commit_index: Index(1), entries }).expect("it is healthy");
+        store.save(&Save { id: SaveId(0), hard_state, commit_index: Index(1), entries }).expect("it is healthy");
     }
 
     #[test]
@@ -570,8 +570,8 @@ mod tests {
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(1), members };
         let mut disk = WatchedDisk::new();
-        data::init(&mut disk, &identity, &node::first_entry(&[])).expect("an empty disk takes a node");
-        let (mut store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("it is whole");
+        data::init(&mut disk, &identity, &node::first_entry(&[])).expect("init succeeds on an empty disk");
+        let (mut store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("undamaged data");
         disk.recovered(identity.node, &recovered);
         assert!(disk.take_holds_less(), "a crash may have taken anything");
         save(&mut store, 2, 1);

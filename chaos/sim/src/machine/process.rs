@@ -15,7 +15,7 @@ use crate::machine::outgoing::Outgoing;
 use crate::machine::{Host, programs};
 use crate::network::{links, peers};
 use crate::report::failure::{FailureKind, broken};
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
@@ -84,7 +84,7 @@ pub(crate) fn start(world: &mut World, node: usize) {
     host.process = Some(started);
     let (id, incarnation) = (host.identity.node, host.incarnation);
     lost_majority::checker_of(world, node).restarted(id);
-    tell!(world, "n{} starts, incarnation {incarnation}", node + 1);
+    record!(world, "n{} starts, incarnation {incarnation}", node + 1);
     turn(world, node, TurnKind::Start);
     next_tick(world, node, incarnation);
     links::start_links(world, node);
@@ -184,7 +184,7 @@ pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u6
 pub(crate) fn pause(world: &mut World, node: usize, until_us: u64) {
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(until_us);
-    tell!(world, "n{} is paused", node + 1);
+    record!(world, "n{} is paused", node + 1);
     let host = &world.hosts[node];
     let (incarnation, for_us) = (host.incarnation, host.paused_until_us - world.now_us);
     world.after(for_us, Event::Wake { node, incarnation });
@@ -430,7 +430,7 @@ fn sync_begins(world: &mut World, node: usize) {
         return;
     }
     // The process handles no event until the sync has returned and the messages that waited for it are sent.
-    tell!(world, "n{} waits {took_us} us until it has synced", node + 1);
+    record!(world, "n{} waits {took_us} us until it has synced", node + 1);
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(world.now_us + took_us + 1);
     let for_us = host.paused_until_us - world.now_us;
@@ -442,7 +442,7 @@ pub(crate) fn sync_done(world: &mut World, node: usize, incarnation: u64, number
     if host.incarnation != incarnation || !host.syncing || host.sync_number != number {
         return;
     }
-    tell!(world, "n{} has synced, after {took_us} us", node + 1);
+    record!(world, "n{} has synced, after {took_us} us", node + 1);
     let host = &mut world.hosts[node];
     host.syncing = false;
     world.report.overtaken_saves += u64::from(std::mem::take(&mut host.overtaken));

@@ -5,7 +5,7 @@ use node::TooOld;
 use crate::faults::effects::Effect;
 use crate::machine::process;
 use crate::report::failure::must;
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
@@ -19,7 +19,7 @@ pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) 
     if host.program == level || world.calm && !is_needed {
         return;
     }
-    tell!(world, "n{} gets a program for level {level}", node + 1);
+    record!(world, "n{} gets a program for level {level}", node + 1);
     world.hosts[node].program = level;
     world.report.effects[Effect::ProgramChanged] += 1;
     process::kill(world, node, Death::Process, Some(down_us));

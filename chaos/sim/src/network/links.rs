@@ -14,7 +14,7 @@ use crate::machine::environment::Source;
 use crate::machine::{process, programs};
 use crate::network::Dial;
 use crate::report::failure::must;
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
@@ -149,7 +149,7 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     if !is_accepted {
         return link_ended(world, from, to, purpose, Disconnect::Refused);
     }
-    tell!(world, "n{} is connected to n{}: {purpose:?}", from + 1, to + 1);
+    record!(world, "n{} is connected to n{}: {purpose:?}", from + 1, to + 1);
     let now = world.hosts[from].clock.instant(world.now_us);
     world.network.connection(from, to, purpose).open(to_incarnation);
     let event = world.network.peer_links(from, to)[purpose].greeted(Incarnation(to_incarnation), now);
@@ -177,7 +177,7 @@ fn accepts_hello(world: &mut World, node: usize, peer: usize, hello: &PeerHello)
     let mut answer = Ok(());
     process::with_node(world, node, Source::Peer, |node| answer = node.greeted(hello));
     let Err(refused) = answer else { return world.hosts[node].process.is_some() };
-    tell!(world, "n{} refuses n{}: {}", node + 1, peer + 1, refused.message);
+    record!(world, "n{} refuses n{}: {}", node + 1, peer + 1, refused.message);
     process::pass_input(world, peer, Source::Peer, |peer| peer.refused(&refused));
     // The peer wanted to reach the member that had this address before.
     if refused.reason == RefusedReason::WrongVersion {
@@ -214,14 +214,14 @@ fn closed(world: &mut World, node: usize, peer: usize, purpose: Purpose, end: Di
     let member = world.hosts[peer].identity.node;
     process::pass_input(world, node, Source::Peer, |node| node.link_closed(member, purpose));
     if was_up {
-        tell!(world, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
+        record!(world, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
     }
     report_peer_event(world, node, peer, event);
 }
 
 fn report_peer_event(world: &mut World, node: usize, peer: usize, event: Option<PeerEvent>) {
     if let Some(event) = event {
-        tell!(world, "n{} learns that the process of n{} is gone", node + 1, peer + 1);
+        record!(world, "n{} learns that the process of n{} is gone", node + 1, peer + 1);
         let peer = world.hosts[peer].identity.node;
         process::pass_input(world, node, Source::Peer, |node| event.report(peer, node));
     }

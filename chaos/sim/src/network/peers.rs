@@ -11,7 +11,7 @@ use crate::machine::environment::Source;
 use crate::machine::outgoing::Sent;
 use crate::machine::process;
 use crate::network::{Arrived, Packet, Posted};
-use crate::report::trace::tell;
+use crate::report::trace::record;
 use crate::report::words::{ShowFrame, on_its_way};
 use crate::world::World;
 use crate::world::event::Event;
@@ -57,7 +57,7 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
         let delays = if sent.arrives_once { [delays[0], None] } else { delays };
         if is_lost {
             world.report.effects[Effect::LostMessage] += 1;
-            tell!(world, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&sent.frame));
+            record!(world, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&sent.frame));
         }
         world.report.effects[Effect::DuplicatedMessage] += u64::from(delays[1].is_some());
         let connection = world.network.connection(node, to, sent.purpose);
@@ -145,7 +145,7 @@ fn read_frame(world: &mut World, from: usize, to: usize, frame: &[u8]) {
     let frame = received.next().expect("a good frame").expect("a whole frame");
     let frame = wire::peer::decode_peer(frame).expect("what a node sent");
     if !(world.loses)(from, to, &frame) {
-        tell!(world, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
+        record!(world, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
         let from = world.hosts[from].identity.node;
         let now_us = world.hosts[to].clock.micros(world.now_us);
         process::pass_input(world, to, Source::Peer, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));

@@ -27,16 +27,16 @@ pub(crate) struct Trace {
     pub(crate) digest: u64,
 }
 
-/// Records an event: `tell!(self, "n{} is killed", node + 1)`. Its arguments are formatted only if recording is on.
-macro_rules! tell {
+/// Records an event: `record!(self, "n{} is killed", node + 1)`. Its arguments are formatted only if recording is on.
+macro_rules! record {
     ($world:expr, $($what:tt)+) => {
         if $world.trace.is_on() {
             let what = format!($($what)+);
-            $world.trace.tell($world.now_us, &what);
+            $world.trace.record($world.now_us, &what);
         }
     };
 }
-pub(crate) use tell;
+pub(crate) use record;
 
 impl Trace {
     pub(crate) fn new(node_count: usize) -> Trace {
@@ -51,7 +51,7 @@ impl Trace {
         self.keep != Keep::Nothing
     }
 
-    pub(crate) fn tell(&mut self, now_us: u64, what: &str) {
+    pub(crate) fn record(&mut self, now_us: u64, what: &str) {
         match self.keep {
             Keep::Nothing => return,
             Keep::Last(count) if self.lines.len() == count => drop(self.lines.pop_front()),
@@ -74,7 +74,7 @@ impl Trace {
     /// Records a new state of a node.
     pub(crate) fn is(&mut self, now_us: u64, node: usize, now: String) {
         if self.nodes[node] != now {
-            self.tell(now_us, &now);
+            self.record(now_us, &now);
             self.nodes[node] = now;
         }
     }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use clerk::Token;
+use clerk::ResumeToken;
 
 use crate::network::{Dial, Packet};
 
@@ -134,7 +134,7 @@ pub(crate) enum Due {
     /// A clerk begins a call.
     Call,
     /// A call with an unknown outcome is resumed by its token.
-    Resume { call: usize, token: Box<Token> },
+    Resume { call: usize, token: Box<ResumeToken> },
     /// The last write has failed and is repeated.
     LastWrite,
     /// A fault of a clerk.

@@ -1,6 +1,6 @@
 //! M-R: a counter. Its value is the version of a key, and an increment is an append.
 
-use clerk::{Answer, Ask, ClerkError, Op};
+use clerk::{Answer, ClerkError, Op, Request};
 use sim::{CallId, Cluster};
 use wire::client::Reply;
 
@@ -11,7 +11,7 @@ fn cluster(seed: u64, max_log: Option<u64>) -> Cluster {
     Cluster::new(seed, 3, conditions(false), limits(max_log))
 }
 
-fn increment(number: usize) -> Ask {
+fn increment(number: usize) -> Request {
     Op::Append { key: b"counter", value: token(0, number).as_bytes() }.into()
 }
 
@@ -195,7 +195,7 @@ fn m_r7_after_a_power_cut_old_requests_get_no_new_result() {
         burst_and_power_cut(&mut cluster);
         assert_eq!(inc(&mut cluster, 101), 102);
         wait_counter(&mut cluster, 102, 3);
-        check_appends(0, &get(&mut cluster, "counter").expect("the key is there").value, 102);
+        check_appends(0, &get(&mut cluster, "counter").expect("the key exists").value, 102);
         cluster.judge();
     });
 }

@@ -1,12 +1,12 @@
 //! Clients that make one call after the other until they are stopped, while faults are injected.
 
-use clerk::{Answer, Ask, ClerkError, Op};
+use clerk::{Answer, ClerkError, Op, Request};
 use sim::{CallId, ClerkId, Cluster, Conditions, Limits};
 
 /// The behaviour of a client.
 pub(crate) trait Behaviour {
     /// Its next call.
-    fn next(&mut self, cluster: &mut Cluster) -> Ask;
+    fn next(&mut self, cluster: &mut Cluster) -> Request;
     /// Takes the answer to the last call.
     fn answered(&mut self, answer: &Answer);
     /// Whether it has made all its calls.
@@ -16,7 +16,7 @@ pub(crate) trait Behaviour {
 }
 
 /// Clients of one kind.
-pub(crate) struct Crowd<B> {
+pub(crate) struct Clients<B> {
     pub(crate) members: Vec<Member<B>>,
     /// A call that takes longer than this fails the case.
     timeout_ms: u64,
@@ -34,10 +34,10 @@ pub(crate) struct Member<B> {
     pub(crate) behaviour: B,
 }
 
-impl<B: Behaviour> Crowd<B> {
-    pub(crate) fn new(cluster: &mut Cluster, timeout_ms: u64, behaviours: impl IntoIterator<Item = B>) -> Crowd<B> {
+impl<B: Behaviour> Clients<B> {
+    pub(crate) fn new(cluster: &mut Cluster, timeout_ms: u64, behaviours: impl IntoIterator<Item = B>) -> Clients<B> {
         let members = behaviours.into_iter().map(|behaviour| Member { clerk: cluster.clerk(), call: None, behaviour });
-        Crowd { members: members.collect(), timeout_ms, waits_ms: Vec::new(), done: 0, faults: 0, trouble_ms: None }
+        Clients { members: members.collect(), timeout_ms, waits_ms: Vec::new(), done: 0, faults: 0, trouble_ms: None }
     }
 
     /// Handles finished calls. Then every idle client makes its next call, unless the clients must stop.
@@ -60,8 +60,8 @@ impl<B: Behaviour> Crowd<B> {
                 }
             }
             if !stop && member.call.is_none() && !member.behaviour.is_done() {
-                let ask = member.behaviour.next(cluster);
-                member.call = Some(cluster.ask(member.clerk, ask, self.timeout_ms));
+                let request = member.behaviour.next(cluster);
+                member.call = Some(cluster.ask(member.clerk, request, self.timeout_ms));
             }
         }
     }
@@ -243,7 +243,7 @@ pub(crate) fn get(cluster: &mut Cluster, key: impl Into<Vec<u8>>) -> Option<cler
 
 #[track_caller]
 pub(crate) fn get_by(cluster: &mut Cluster, clerk: ClerkId, key: impl Into<Vec<u8>>) -> Option<clerk::Value> {
-    match cluster.done(clerk, Ask::Get { key: key.into() }) {
+    match cluster.done(clerk, Request::Get { key: key.into() }) {
         Answer::Value { value, .. } => value,
         other => panic!("{other:?} answers no get"),
     }

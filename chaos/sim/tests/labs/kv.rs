@@ -1,10 +1,10 @@
 //! K: clients with their own or with common keys, with the network and node faults of the labs.
 
-use clerk::{Answer, Ask, Op};
+use clerk::{Answer, Op, Request};
 use sim::Cluster;
 
 use crate::crowd::{
-    Behaviour, Crowd, check_appends, check_quiet, check_sizes, conditions, get, get_by, key, limits, put_by, token, written,
+    Behaviour, Clients, check_appends, check_quiet, check_sizes, conditions, get, get_by, key, limits, put_by, token, written,
 };
 use crate::under_seeds;
 
@@ -53,9 +53,9 @@ impl Generic {
         cluster.judge();
     }
 
-    fn round<B: Behaviour>(&self, cluster: &mut Cluster, behaviours: impl IntoIterator<Item = B>) -> Crowd<B> {
+    fn round<B: Behaviour>(&self, cluster: &mut Cluster, behaviours: impl IntoIterator<Item = B>) -> Clients<B> {
         // Pending calls are finished within the time limit of the whole case.
-        let mut crowd = Crowd::new(cluster, 60_000, behaviours);
+        let mut crowd = Clients::new(cluster, 60_000, behaviours);
         if self.partitions {
             crowd.run_for_ms(cluster, 1_000);
             let end_ms = cluster.now_ms() + 5_000;
@@ -89,7 +89,7 @@ struct FixedKey {
 }
 
 impl Behaviour for FixedKey {
-    fn next(&mut self, cluster: &mut Cluster) -> Ask {
+    fn next(&mut self, cluster: &mut Cluster) -> Request {
         let key = key(self.client);
         if self.expected.is_none() {
             return Op::Put { key: &key, value: b"" }.into();
@@ -97,7 +97,7 @@ impl Behaviour for FixedKey {
         if cluster.draw(2) == 0 {
             Op::Append { key: &key, value: token(self.client, self.count).as_bytes() }.into()
         } else {
-            Ask::Get { key }
+            Request::Get { key }
         }
     }
 
@@ -126,7 +126,7 @@ struct RandomKeys {
 }
 
 impl Behaviour for RandomKeys {
-    fn next(&mut self, cluster: &mut Cluster) -> Ask {
+    fn next(&mut self, cluster: &mut Cluster) -> Request {
         let key = format!("{}", cluster.draw(self.keys as u64)).into_bytes();
         // All rounds are one history, in which values must be unique.
         let value = format!("x {} {} {} y", self.round, self.client, self.count).into_bytes();
@@ -134,7 +134,7 @@ impl Behaviour for RandomKeys {
         match cluster.draw(100) {
             0..50 => Op::Append { key: &key, value: &value }.into(),
             50..55 => Op::Put { key: &key, value: &value }.into(),
-            _ => Ask::Get { key },
+            _ => Request::Get { key },
         }
     }
 
@@ -159,7 +159,7 @@ fn a_thousand_appends(max_log: Option<u64>) {
         // The limit is three appends per heartbeat interval of 100 ms.
         assert!(took_ms <= 33_333, "a thousand appends took {took_ms} ms");
         assert!(longest_ms <= 100, "one of them took {longest_ms} ms, with nothing in its way");
-        check_appends(0, &get(&mut cluster, "speed").expect("the key is there").value, 1000);
+        check_appends(0, &get(&mut cluster, "speed").expect("the key exists").value, 1000);
         check_sizes(&cluster, max_log, 1);
     });
 }
@@ -188,7 +188,7 @@ fn k_a4_five_clients_with_loss() {
 fn k_a5_five_clients_append_to_one_key_with_loss() {
     struct TenAppends(usize, usize);
     impl Behaviour for TenAppends {
-        fn next(&mut self, _: &mut Cluster) -> Ask {
+        fn next(&mut self, _: &mut Cluster) -> Request {
             Op::Append { key: b"one", value: token(self.0, self.1).as_bytes() }.into()
         }
         fn answered(&mut self, _: &Answer) {
@@ -202,9 +202,9 @@ fn k_a5_five_clients_append_to_one_key_with_loss() {
         let mut cluster = Cluster::new(seed, 3, conditions(true), limits(None));
         let clerk = cluster.clerk();
         put_by(&mut cluster, clerk, "one", "");
-        let mut crowd = Crowd::new(&mut cluster, 60_000, (0..5).map(|client| TenAppends(client, 0)));
+        let mut crowd = Clients::new(&mut cluster, 60_000, (0..5).map(|client| TenAppends(client, 0)));
         crowd.run_to_the_end(&mut cluster);
-        let value = get(&mut cluster, "one").expect("the key is there").value;
+        let value = get(&mut cluster, "one").expect("the key exists").value;
         for client in 0..5 {
             check_appends(client, &value, 10);
         }
@@ -232,7 +232,7 @@ fn one_partition(seed: u64) {
         cluster.reach_only(clerk, &minority);
     }
     let put = cluster.ask(inside[0], Op::Put { key: b"1", value: b"15" }.into(), 60_000);
-    let read = cluster.ask(inside[1], Ask::Get { key: b"1".into() }, 60_000);
+    let read = cluster.ask(inside[1], Request::Get { key: b"1".into() }, 60_000);
     cluster.run_for_ms(1_000);
     assert!(cluster.outcome(put).is_none() && cluster.outcome(read).is_none(), "a minority has answered");
     assert_eq!(value(&mut cluster), Some(b"14".into()));

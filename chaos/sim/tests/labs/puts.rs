@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, Ask, Expect, Op, WriteOutcome};
+use clerk::{Answer, Expect, Op, Request, WriteOutcome};
 use sim::{ClerkId, Cluster};
 
-use crate::crowd::{Behaviour, Crowd, check_quiet, check_sizes, conditions, get, get_by, limits, written};
+use crate::crowd::{Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, limits, written};
 use crate::under_seeds;
 
 const LABS_MAX: Option<u64> = Some(1000);
@@ -26,7 +26,7 @@ fn put(cluster: &mut Cluster, clerk: ClerkId, key: &str, value: &str, version: u
 }
 
 /// The labs' driver.
-struct Fight {
+struct ContendedPuts {
     clients: usize,
     servers: usize,
     unreliable: bool,
@@ -37,8 +37,9 @@ struct Fight {
     keys: u64,
 }
 
-impl Fight {
-    const QUIET: Fight = Fight { clients: 1, servers: 5, unreliable: false, restarts: false, partitions: false, max_log: None, keys: 1 };
+impl ContendedPuts {
+    const QUIET: ContendedPuts =
+        ContendedPuts { clients: 1, servers: 5, unreliable: false, restarts: false, partitions: false, max_log: None, keys: 1 };
 
     fn run(&self, seeds: u64) {
         under_seeds(seeds, |seed| self.run_under(seed));
@@ -49,7 +50,7 @@ impl Fight {
         let mut puts: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
         let (mut refused, term) = (0, cluster.term(0).expect("it is up").0);
         for round in 0..effort::share(3) {
-            let fighters = (0..self.clients).map(|client| Fighter::new(round, client, self.keys));
+            let fighters = (0..self.clients).map(|client| Contender::new(round, client, self.keys));
             let crowd = self.round(&mut cluster, fighters);
             if !self.unreliable && !self.restarts && !self.partitions {
                 check_quiet(&cluster, term);
@@ -71,8 +72,8 @@ impl Fight {
         check_sizes(&cluster, self.max_log, self.clients);
     }
 
-    fn round(&self, cluster: &mut Cluster, fighters: impl Iterator<Item = Fighter>) -> Crowd<Fighter> {
-        let mut crowd = Crowd::new(cluster, 60_000, fighters);
+    fn round(&self, cluster: &mut Cluster, fighters: impl Iterator<Item = Contender>) -> Clients<Contender> {
+        let mut crowd = Clients::new(cluster, 60_000, fighters);
         if self.partitions {
             crowd.run_for_ms(cluster, 1_000);
             crowd.split_by_coin(cluster);
@@ -94,7 +95,7 @@ impl Fight {
 }
 
 /// A client that alternates between a put on the last version that it has seen, and a read.
-struct Fighter {
+struct Contender {
     round: usize,
     client: usize,
     keys: u64,
@@ -109,10 +110,10 @@ struct Fighter {
     refused: u64,
 }
 
-impl Fighter {
-    fn new(round: usize, client: usize, keys: u64) -> Fighter {
+impl Contender {
+    fn new(round: usize, client: usize, keys: u64) -> Contender {
         let (seen, puts) = (BTreeMap::new(), BTreeMap::new());
-        Fighter { round, client, keys, count: 0, seen, key: Vec::new(), has_put: false, mine: None, puts, refused: 0 }
+        Contender { round, client, keys, count: 0, seen, key: Vec::new(), has_put: false, mine: None, puts, refused: 0 }
     }
 
     fn value(&self) -> Vec<u8> {
@@ -120,10 +121,10 @@ impl Fighter {
     }
 }
 
-impl Behaviour for Fighter {
-    fn next(&mut self, cluster: &mut Cluster) -> Ask {
+impl Behaviour for Contender {
+    fn next(&mut self, cluster: &mut Cluster) -> Request {
         if self.has_put {
-            return Ask::Get { key: self.key.clone() };
+            return Request::Get { key: self.key.clone() };
         }
         self.key = format!("k{}", cluster.draw(self.keys)).into_bytes();
         self.count += 1;
@@ -172,7 +173,7 @@ fn a_thousand_puts(max_log: Option<u64>) {
         }
         let took_ms = cluster.now_ms() - began_ms;
         assert!(took_ms <= 33_300, "a thousand puts took {took_ms} ms");
-        let value = get(&mut cluster, "speed").expect("the key is there");
+        let value = get(&mut cluster, "speed").expect("the key exists");
         assert_eq!((value.version, value.value), (1000, b"999".into()));
         check_sizes(&cluster, max_log, 1);
         cluster.judge();
@@ -181,7 +182,7 @@ fn a_thousand_puts(max_log: Option<u64>) {
 
 #[test]
 fn m_k1_one_client() {
-    Fight::QUIET.run(2);
+    ContendedPuts::QUIET.run(2);
 }
 
 #[test]
@@ -191,12 +192,12 @@ fn m_k2_a_thousand_puts_run_at_three_per_heartbeat() {
 
 #[test]
 fn m_k3_five_clients() {
-    Fight { clients: 5, ..Fight::QUIET }.run(2);
+    ContendedPuts { clients: 5, ..ContendedPuts::QUIET }.run(2);
 }
 
 #[test]
 fn m_k4_five_clients_with_loss() {
-    Fight { clients: 5, unreliable: true, ..Fight::QUIET }.run(3);
+    ContendedPuts { clients: 5, unreliable: true, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
@@ -220,9 +221,9 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
             cluster.reach_only(clerk, &minority);
         }
         // It expects the version that the majority will create next.
-        let ask = Op::Cas { key: b"1", expect: expectation(3), value: b"15" }.into();
-        let late = cluster.ask(inside[0], ask, 60_000);
-        let read = cluster.ask(inside[1], Ask::Get { key: b"1".into() }, 60_000);
+        let request = Op::Cas { key: b"1", expect: expectation(3), value: b"15" }.into();
+        let late = cluster.ask(inside[0], request, 60_000);
+        let read = cluster.ask(inside[1], Request::Get { key: b"1".into() }, 60_000);
         cluster.run_for_ms(1_000);
         assert!(cluster.outcome(late).is_none() && cluster.outcome(read).is_none(), "a minority has answered");
         put(&mut cluster, outside, "1", "16", 2);
@@ -244,42 +245,42 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
 
 #[test]
 fn m_k6_partitions_and_one_client() {
-    Fight { partitions: true, ..Fight::QUIET }.run(3);
+    ContendedPuts { partitions: true, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k7_partitions_and_five_clients() {
-    Fight { clients: 5, partitions: true, ..Fight::QUIET }.run(3);
+    ContendedPuts { clients: 5, partitions: true, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k8_restarts_and_one_client() {
-    Fight { restarts: true, ..Fight::QUIET }.run(3);
+    ContendedPuts { restarts: true, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k9_restarts_and_five_clients() {
-    Fight { clients: 5, restarts: true, ..Fight::QUIET }.run(3);
+    ContendedPuts { clients: 5, restarts: true, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k10_restarts_and_five_clients_with_loss() {
-    Fight { clients: 5, unreliable: true, restarts: true, ..Fight::QUIET }.run(5);
+    ContendedPuts { clients: 5, unreliable: true, restarts: true, ..ContendedPuts::QUIET }.run(5);
 }
 
 #[test]
 fn m_k11_restarts_and_partitions_and_five_clients() {
-    Fight { clients: 5, restarts: true, partitions: true, ..Fight::QUIET }.run(3);
+    ContendedPuts { clients: 5, restarts: true, partitions: true, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k12_restarts_and_partitions_and_five_clients_with_loss() {
-    Fight { clients: 5, unreliable: true, restarts: true, partitions: true, ..Fight::QUIET }.run(5);
+    ContendedPuts { clients: 5, unreliable: true, restarts: true, partitions: true, ..ContendedPuts::QUIET }.run(5);
 }
 
 #[test]
 fn m_k13_all_faults_and_fifteen_clients_with_a_hundred_keys() {
-    Fight { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: None, keys: 100 }.run(3);
+    ContendedPuts { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: None, keys: 100 }.run(3);
 }
 
 #[test]
@@ -309,7 +310,7 @@ fn m_k14_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
         cluster.reach_only(clerk, &[0, 1, 2]);
         put(&mut cluster, clerk, "e", "E", 0);
         for (key, value, version) in [("a", "AA", 2), ("b", "B", 1), ("c", "C", 1), ("e", "E", 1), ("1", "1", 1), ("49", "49", 1)] {
-            let held = get_by(&mut cluster, clerk, key).expect("the key is there");
+            let held = get_by(&mut cluster, clerk, key).expect("the key exists");
             assert_eq!((held.value, held.version), (value.into(), version), "{key}");
         }
         check_sizes(&cluster, LABS_MAX, 1);
@@ -325,7 +326,7 @@ fn m_k15_one_key_makes_small_snapshots() {
         for _ in 0..200 {
             for value in ["0", "1"] {
                 version = put(&mut cluster, clerk, "x", value, version);
-                let held = get_by(&mut cluster, clerk, "x").expect("the key is there");
+                let held = get_by(&mut cluster, clerk, "x").expect("the key exists");
                 assert_eq!((held.value, held.version), (value.into(), version));
             }
         }
@@ -344,30 +345,30 @@ fn m_k16_a_thousand_puts_with_snapshots() {
 
 #[test]
 fn m_k17_snapshots_and_restarts_and_one_client() {
-    Fight { restarts: true, max_log: LABS_MAX, ..Fight::QUIET }.run(3);
+    ContendedPuts { restarts: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k18_snapshots_and_restarts_and_twenty_clients() {
-    Fight { clients: 20, restarts: true, max_log: LABS_MAX, ..Fight::QUIET }.run(1);
+    ContendedPuts { clients: 20, restarts: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(1);
 }
 
 #[test]
 fn m_k19_snapshots_and_five_clients_with_loss() {
-    Fight { clients: 5, unreliable: true, max_log: LABS_MAX, ..Fight::QUIET }.run(3);
+    ContendedPuts { clients: 5, unreliable: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k20_snapshots_and_restarts_and_five_clients_with_loss() {
-    Fight { clients: 5, unreliable: true, restarts: true, max_log: LABS_MAX, ..Fight::QUIET }.run(3);
+    ContendedPuts { clients: 5, unreliable: true, restarts: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k21_snapshots_and_restarts_and_partitions_and_five_clients_with_loss() {
-    Fight { clients: 5, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, ..Fight::QUIET }.run(3);
+    ContendedPuts { clients: 5, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(3);
 }
 
 #[test]
 fn m_k22_all_faults_and_snapshots_and_fifteen_clients_with_a_hundred_keys() {
-    Fight { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, keys: 100 }.run(3);
+    ContendedPuts { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, keys: 100 }.run(3);
 }

@@ -1,9 +1,9 @@
 //! T-B, T-C: puts and scans. A client's scans must show exactly its puts, with the network and node faults of the labs.
 
-use clerk::{Answer, Ask, Op, Range, WriteOutcome};
+use clerk::{Answer, Op, Range, Request, WriteOutcome};
 use sim::{ClerkId, Cluster, Conditions, Limits};
 
-use crate::crowd::{Behaviour, Crowd, check_quiet, conditions, get_by, put_by, token, written};
+use crate::crowd::{Behaviour, Clients, check_quiet, conditions, get_by, put_by, token, written};
 use crate::under_seeds;
 
 /// A little more than the length of a put in the log.
@@ -65,9 +65,9 @@ impl PutAndScan {
         cluster.judge();
     }
 
-    fn round(&self, cluster: &mut Cluster, round: u64) -> Crowd<Scanner> {
+    fn round(&self, cluster: &mut Cluster, round: u64) -> Clients<Scanner> {
         let scanners = (0..self.clients).map(|client| Scanner { client, round, count: 0, is_put: false });
-        let mut crowd = Crowd::new(cluster, REQUEST_MS, scanners);
+        let mut crowd = Clients::new(cluster, REQUEST_MS, scanners);
         crowd.run_for_ms(cluster, 300);
         let (end_ms, mut filters) = (cluster.now_ms() + 5_000 - 300, 0);
         while cluster.now_ms() < end_ms {
@@ -116,8 +116,8 @@ fn tokens(client: usize, count: usize) -> Vec<Vec<u8>> {
     (0..count).map(|number| token(client, number).into_bytes()).collect()
 }
 
-fn all_of(client: usize) -> Ask {
-    Ask::Scan(Range::prefix(format!("{client} ")))
+fn all_of(client: usize) -> Request {
+    Request::Scan(Range::prefix(format!("{client} ")))
 }
 
 #[track_caller]
@@ -141,7 +141,7 @@ struct Scanner {
 }
 
 impl Behaviour for Scanner {
-    fn next(&mut self, cluster: &mut Cluster) -> Ask {
+    fn next(&mut self, cluster: &mut Cluster) -> Request {
         self.is_put = cluster.draw(2) == 0;
         if !self.is_put {
             return all_of(self.client);

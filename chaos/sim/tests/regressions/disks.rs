@@ -140,7 +140,7 @@ fn with_disks(mib: u64) -> Cluster {
     cluster
 }
 
-fn put_long(key: u8) -> clerk::Ask {
+fn put_long(key: u8) -> clerk::Request {
     Op::Put { key: &[b'k', key], value: &[key; 100_000] }.into()
 }
 

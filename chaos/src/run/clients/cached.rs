@@ -8,7 +8,7 @@ use clerk::{CacheOptions, Cached, Clerk, ClerkError, Listing, Page, Range, Readi
 use super::Client;
 use crate::run::memory::MEMORY;
 use crate::run::perform::{Ended, now_ns};
-use crate::run::workload::{Asked, CACHED};
+use crate::run::workload::{CACHED, NextCall};
 
 impl Client {
     /// Uses one cache after the other.
@@ -25,7 +25,7 @@ impl Client {
 
     /// `None`: another cache is needed.
     fn call_cached(&mut self, clerk: &mut Clerk, cached: &Cached) -> Result<Option<()>, String> {
-        let Asked { mut call, .. } = self.script.next();
+        let NextCall { mut call, .. } = self.script.next();
         let (misses, begun) = (cached.misses(), now_ns(self.options.start));
         // A transaction through a cache does not tell its position. So each also writes a key that no other client writes.
         let own_key = format!("{CACHED}{}", self.name()).into_bytes();

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Ask, Clerk, LeaseId, NewLease, Range, WriteOutcome, Written};
+use clerk::{Answer, Clerk, LeaseId, NewLease, Range, Request, WriteOutcome, Written};
 use wire::{LeaseOp, Op};
 
 use super::Client;
@@ -83,9 +83,9 @@ impl Client {
     }
 
     /// `None`: no definite answer.
-    fn write(&mut self, clerk: &Clerk, ask: Ask, what: EventKind) -> Result<Option<Written>, String> {
+    fn write(&mut self, clerk: &Clerk, request: Request, what: EventKind) -> Result<Option<Written>, String> {
         let call_ns = now_ns(self.options.start);
-        let call = clerk.submit(ask, self.options.timeout);
+        let call = clerk.submit(request, self.options.timeout);
         let written = match call.wait() {
             Ok(Answer::Written(written)) => Some(written),
             Ok(other) => unreachable!("nobody asked for {other:?}"),
@@ -106,12 +106,12 @@ impl Client {
     fn read(&mut self, clerk: &Clerk) -> Result<(), String> {
         let (service, is_stale) = (self.rng.usize(..self.options.clients), self.rng.u32(..4) == 0);
         let key = (self.rng.u32(..4) > 0).then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
-        let ask = match &key {
-            None => Ask::Scan(Range { stale: is_stale, ..Range::prefix(PREFIX) }),
-            Some(key) => Ask::GetMany { keys: vec![key.clone().into()], stale: is_stale },
+        let request = match &key {
+            None => Request::Scan(Range { stale: is_stale, ..Range::prefix(PREFIX) }),
+            Some(key) => Request::GetMany { keys: vec![key.clone().into()], stale: is_stale },
         };
         let call_ns = now_ns(self.options.start);
-        let call = clerk.submit(ask, self.options.timeout);
+        let call = clerk.submit(request, self.options.timeout);
         match call.wait() {
             Ok(Answer::Page { page, .. }) => {
                 let what = EventKind::Read { key, found: page.items.iter().map(found).collect() };

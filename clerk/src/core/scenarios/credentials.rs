@@ -46,9 +46,9 @@ fn a_refused_token_is_repeated_after_a_second_and_a_new_one_is_tried_at_once() {
 
 #[test]
 fn a_denial_after_an_attempt_of_unknown_outcome_leaves_it_unknown() {
-    for ask in [put("k"), Ask::PinLevel { level: None }] {
+    for request in [put("k"), Request::PinLevel { level: None }] {
         let (mut script, n1) = with_leader();
-        let call = script.submit(ask);
+        let call = script.submit(request);
         script.take();
         script.end(n1);
         script.welcome("n2:1", Some(2));

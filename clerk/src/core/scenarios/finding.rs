@@ -28,7 +28,7 @@ fn a_read_is_sent_to_any_connected_node() {
     let call = script.submit(get("k"));
     script.welcome("n1:1", Some(3));
     let seen = script.take();
-    assert_eq!((seen.address.as_str(), seen.what.clone()), ("n1:1", What::Get(b"k".to_vec())));
+    assert_eq!((seen.address.as_str(), seen.what.clone()), ("n1:1", RequestKind::Get(b"k".to_vec())));
     script.reply(&seen, &Reply::Value { value: None, position: Index(9) });
     assert_eq!(script.outcome(call).unwrap(), Answer::Value { value: None, position: Index(9) });
 }
@@ -180,8 +180,8 @@ fn one_endpoint_of_another_cluster_does_not_matter() {
 #[test]
 fn with_endpoints_of_two_clusters_the_first_to_answer_is_used() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
-    let asks = ["n1:1", "n2:1"].map(|address| Ask::Status { address: address.into() });
-    let [first, second] = asks.map(|ask| script.submit(ask));
+    let asks = ["n1:1", "n2:1"].map(|address| Request::Status { address: address.into() });
+    let [first, second] = asks.map(|request| script.submit(request));
     let (n1, n2) = (script.accept("n1:1"), script.accept("n2:1"));
     script.greet(n1, None, 10);
     let seen = script.take();
@@ -205,8 +205,8 @@ fn with_endpoints_of_two_clusters_the_first_to_answer_is_used() {
 #[test]
 fn a_status_request_is_sent_once_to_one_node() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
-    let silent = script.submit(Ask::Status { address: "n1:1".into() });
-    let refusing = script.submit(Ask::Status { address: "n2:1".into() });
+    let silent = script.submit(Request::Status { address: "n1:1".into() });
+    let refusing = script.submit(Request::Status { address: "n2:1".into() });
     script.refuse("n2:1");
     assert!(matches!(script.outcome(refusing), Err(ClerkError::NotDone { endpoints }) if endpoints.len() == 1));
     script.welcome("n1:1", Some(1));
@@ -243,7 +243,7 @@ fn a_connected_node_is_not_dialled_again_at_its_advertised_address() {
 }
 
 /// What the slow link delays.
-enum Travels {
+enum Delayed {
     Dial(ConnectionId, String),
     Hello(ConnectionId),
     Question(Seen),
@@ -252,26 +252,26 @@ enum Travels {
 /// Lets time pass until the call has finished. Each request is answered a round trip later. n1 leads. Returns the time it took.
 fn answer_after(script: &mut Script, round_trip_us: u64, call: CallNumber) -> u64 {
     let begun_us = script.now_us;
-    let mut travelling: Vec<(u64, Travels)> = Vec::new();
+    let mut travelling: Vec<(u64, Delayed)> = Vec::new();
     while !script.finished.contains_key(&call) {
         let at_us = script.now_us + round_trip_us;
         for (connection, address) in &script.dialling {
-            if !travelling.iter().any(|(_, sent)| matches!(sent, Travels::Dial(known, _) if known == connection)) {
-                travelling.push((at_us, Travels::Dial(*connection, address.clone())));
+            if !travelling.iter().any(|(_, sent)| matches!(sent, Delayed::Dial(known, _) if known == connection)) {
+                travelling.push((at_us, Delayed::Dial(*connection, address.clone())));
             }
         }
-        travelling.extend(script.asked.drain(..).map(|seen| (at_us, Travels::Question(seen))));
+        travelling.extend(script.asked.drain(..).map(|seen| (at_us, Delayed::Question(seen))));
         script.pass(MS);
         let (arrived, rest): (Vec<_>, Vec<_>) = travelling.into_iter().partition(|(at_us, _)| *at_us <= script.now_us);
         travelling = rest;
         for (_, sent) in arrived {
             match sent {
-                Travels::Dial(connection, address) if script.dialling.contains(&(connection, address.clone())) => {
+                Delayed::Dial(connection, address) if script.dialling.contains(&(connection, address.clone())) => {
                     script.accept(&address);
-                    travelling.push((script.now_us + round_trip_us, Travels::Hello(connection)));
+                    travelling.push((script.now_us + round_trip_us, Delayed::Hello(connection)));
                 }
-                Travels::Hello(connection) if script.open.contains_key(&connection) => script.greet(connection, Some(1), 10),
-                Travels::Question(seen) if script.open.contains_key(&seen.connection) => {
+                Delayed::Hello(connection) if script.open.contains_key(&connection) => script.greet(connection, Some(1), 10),
+                Delayed::Question(seen) if script.open.contains_key(&seen.connection) => {
                     let reply = if seen.address == "n1:1" { written(12) } else { not_leader(Some(1)) };
                     script.reply(&seen, &reply);
                 }
@@ -364,7 +364,7 @@ fn after_a_fast_reply_the_timeout_of_a_connection_is_short_again() {
     script.outcome(call).unwrap();
     script.end(n1);
     script.pass(10 * MS);
-    script.submit(Ask::Status { address: "n1:1".into() });
+    script.submit(Request::Status { address: "n1:1".into() });
     script.pass(299 * MS);
     assert_eq!(script.dialled(), ["n1:1"]);
     script.pass(MS);

@@ -202,15 +202,15 @@ fn an_append_that_would_grow_too_long_is_rejected() {
 fn invalid_requests_are_never_sent() {
     let mut script = Script::new(&["n1:1"]);
     let big = |len| Op::Put { key: b"k", value: &vec![0; len] }.into();
-    let long = |len| Ask::Get { key: vec![0; len] };
+    let long = |len| Request::Get { key: vec![0; len] };
     let cases = [
         (put(""), RejectedReason::KeyEmpty),
         (get(""), RejectedReason::KeyEmpty),
         (long(wire::limits::KEY_LEN_MAX + 1), RejectedReason::KeyTooLong),
         (big(wire::limits::VALUE_LEN_MAX + 1), RejectedReason::ValueTooLong),
     ];
-    for (ask, expected) in cases {
-        let call = script.submit(ask);
+    for (request, expected) in cases {
+        let call = script.submit(request);
         assert!(matches!(script.outcome(call), Err(ClerkError::Rejected { reason }) if reason == expected), "{expected:?}");
     }
     assert!(script.dialling.is_empty());

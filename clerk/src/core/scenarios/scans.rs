@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn scan(stale: bool) -> Ask {
-    Ask::Scan(Range { stale, ..Range::prefix("a") })
+fn scan(stale: bool) -> Request {
+    Request::Scan(Range { stale, ..Range::prefix("a") })
 }
 
 fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
@@ -17,7 +17,7 @@ fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
 fn begun(script: &mut Script) -> Cursor {
     let call = script.submit(scan(false));
     let seen = script.take();
-    assert_eq!(seen.what, What::Scan { from: b"a".to_vec(), to: Some(b"b".to_vec()), stale: false });
+    assert_eq!(seen.what, RequestKind::Scan { from: b"a".to_vec(), to: Some(b"b".to_vec()), stale: false });
     script.reply(&seen, &page("a1", false));
     cursor(script.outcome(call))
 }
@@ -26,9 +26,9 @@ fn begun(script: &mut Script) -> Cursor {
 fn a_scan_stays_on_its_node_until_the_last_page() {
     let (mut script, n1) = with_leader();
     let cursor = begun(&mut script);
-    let call = script.submit(Ask::ScanNext { cursor });
+    let call = script.submit(Request::ScanNext { cursor });
     let seen = script.take();
-    assert_eq!((seen.connection, &seen.what), (n1, &What::ScanNext(7)));
+    assert_eq!((seen.connection, &seen.what), (n1, &RequestKind::ScanNext(7)));
     script.reply(&seen, &page("a2", true));
     match script.outcome(call) {
         Ok(Answer::Page { page: wire::Page { items, position, .. }, next: None }) => {
@@ -62,7 +62,7 @@ fn the_loss_of_a_later_page_ends_the_scan() {
         if how == 2 {
             script.end(n1);
         }
-        let call = script.submit(Ask::ScanNext { cursor });
+        let call = script.submit(Request::ScanNext { cursor });
         match how {
             0 => {
                 let seen = script.take();
@@ -83,13 +83,13 @@ fn the_loss_of_a_later_page_ends_the_scan() {
 fn the_next_page_may_take_the_whole_timeout() {
     let (mut script, n1) = with_leader();
     let cursor = begun(&mut script);
-    let call = script.submit(Ask::ScanNext { cursor });
+    let call = script.submit(Request::ScanNext { cursor });
     let seen = script.take();
     script.pass(4_900 * MS);
     assert!(script.dialled().is_empty() && script.open.contains_key(&n1));
     script.reply(&seen, &page("a2", true));
     assert!(script.outcome(call).is_ok());
-    let late = script.submit(Ask::ScanNext { cursor });
+    let late = script.submit(Request::ScanNext { cursor });
     script.pass(5_000 * MS);
     assert!(matches!(script.outcome(late), Err(ClerkError::ScanLost { endpoints }) if endpoints[0].reason == Reason::NoReply));
 }
@@ -103,10 +103,10 @@ fn a_scan_does_not_survive_a_new_connection() {
     script.welcome("n2:1", Some(1));
     script.take();
     script.pass(20 * MS);
-    script.submit(Ask::Status { address: "n1:1".into() });
+    script.submit(Request::Status { address: "n1:1".into() });
     let again = script.welcome("n1:1", Some(1));
     assert_eq!(script.take().connection, again, "n1 is back");
-    let call = script.submit(Ask::ScanNext { cursor });
+    let call = script.submit(Request::ScanNext { cursor });
     assert!(matches!(script.outcome(call), Err(ClerkError::ScanLost { .. })));
     assert!(script.asked.is_empty());
 }
@@ -114,9 +114,9 @@ fn a_scan_does_not_survive_a_new_connection() {
 #[test]
 fn a_stale_read_is_sent_to_any_connected_node_and_needs_no_leader() {
     let (mut script, _) = with_leader();
-    let call = script.submit(Ask::GetStale { key: b"k".to_vec() });
+    let call = script.submit(Request::GetStale { key: b"k".to_vec() });
     let seen = script.take();
-    assert_eq!((seen.address.as_str(), &seen.what), ("n1:1", &What::GetStale(b"k".to_vec())));
+    assert_eq!((seen.address.as_str(), &seen.what), ("n1:1", &RequestKind::GetStale(b"k".to_vec())));
     script.reply(&seen, &Reply::StaleValue { value: None, position: Index(9), age_ms: Some(3) });
     let answer = script.outcome(call).unwrap();
     assert_eq!(answer, Answer::StaleValue { value: None, position: Index(9), age_ms: Some(3) });

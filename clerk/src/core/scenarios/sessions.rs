@@ -23,7 +23,7 @@ fn an_unused_session_that_was_evicted_is_replaced_silently() {
     let seen = script.take();
     script.reply(&seen, &Reply::SessionExpired);
     let news = script.take();
-    assert_eq!(news.what, What::Status);
+    assert_eq!(news.what, RequestKind::Status);
     script.reply(&news, &status_at(500));
     script.pass(10 * MS);
     let retry = script.take();
@@ -81,7 +81,7 @@ fn a_queued_write_that_times_out_leaves_its_place_to_the_next() {
         assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { .. })));
     }
     script.welcome("n2:1", Some(2));
-    let is_last = |seen: &Seen| matches!(&seen.what, What::Write { key, .. } if key == b"last");
+    let is_last = |seen: &Seen| matches!(&seen.what, RequestKind::Write { key, .. } if key == b"last");
     assert!(script.asked.iter().any(is_last), "it sleeps behind those that have given up");
 }
 
@@ -164,9 +164,9 @@ fn a_resumed_write_is_never_reported_as_not_done() {
     }
 }
 
-fn token_of(cluster_id: ClusterId, purpose: Purpose) -> Token {
-    let op_digest = Token::digest_of(&put("k")).expect("a write");
-    Token { purpose, cluster_id, origin: None, session: SESSION, birth_index: Index(3), seq: 7, op_digest }
+fn token_of(cluster_id: ClusterId, purpose: Purpose) -> ResumeToken {
+    let op_digest = ResumeToken::digest_of(&put("k")).expect("a write");
+    ResumeToken { purpose, cluster_id, origin: None, session: SESSION, birth_index: Index(3), seq: 7, op_digest }
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn the_token_of_a_load_covers_all_its_writes_and_resumes_after_them() {
     script.pass(100 * MS);
     script.outcome(long).unwrap_err();
     script.outcome(third).unwrap_err();
-    let token = script.core.leave_session(Token::digest_of(&put("a")).expect("a write")).expect("three writes are unknown");
+    let token = script.core.leave_session(ResumeToken::digest_of(&put("a")).expect("a write")).expect("three writes are unknown");
     assert_eq!(token.purpose, Purpose::Load);
 
     for _ in 0..2 {

@@ -4,13 +4,13 @@ use super::*;
 
 const SINCE: Index = Index(9);
 
-fn watch() -> Ask {
-    Ask::Watch { range: Range::prefix("a"), since: SINCE, wait_ms: 5_000 }
+fn watch() -> Request {
+    Request::Watch { range: Range::prefix("a"), since: SINCE, wait_ms: 5_000 }
 }
 
 /// The request that a node gets. The answer shall come after `wait_ms` at the latest.
-fn waiting(wait_ms: u32) -> What {
-    What::Watch { since: SINCE, wait_ms }
+fn waiting(wait_ms: u32) -> RequestKind {
+    RequestKind::Watch { since: SINCE, wait_ms }
 }
 
 fn nothing_up_to(position: u64) -> Reply {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::answer::Answer;
-use crate::ask::Ask;
 use crate::core::{CallNumber, ConnectionId};
 use crate::error::{ClerkError, local};
 use crate::options::{Options, new_core};
-use crate::token::Token;
+use crate::request::Request;
+use crate::resume_token::ResumeToken;
 use crate::transport::{Transport, micros};
 
 /// Calls of one lane before the next is used.
@@ -47,18 +47,18 @@ impl<T> Lanes<T> {
         Ok(Lanes { transport, endpoints, options, kinds: Vec::new(), calls: BTreeMap::new() })
     }
 
-    pub(super) fn submit(&mut self, kind: Kind, ask: Ask, resumed: Option<Token>, timeout: Duration, caller: T) {
-        let lane = match &ask {
-            Ask::ScanNext { cursor } => {
+    pub(super) fn submit(&mut self, kind: Kind, request: Request, resumed: Option<ResumeToken>, timeout: Duration, caller: T) {
+        let lane = match &request {
+            Request::ScanNext { cursor } => {
                 usize::try_from(cursor.connection.0 >> CONNECTION_BITS).ok().filter(|lane| *lane < self.kinds.len()).unwrap_or(0)
             }
-            Ask::Watch { .. } | Ask::WaitLock { .. } => self.choose(Kind::Waiting),
+            Request::Watch { .. } | Request::WaitLock { .. } => self.choose(Kind::Waiting),
             _ => self.choose(kind),
         };
         let (now_us, core) = (self.transport.now_us(), self.transport.core_mut(lane));
         let call = match resumed {
-            Some(token) => core.resume(now_us, ask, token, micros(timeout)),
-            None => core.submit(now_us, ask, micros(timeout)),
+            Some(token) => core.resume(now_us, request, token, micros(timeout)),
+            None => core.submit(now_us, request, micros(timeout)),
         };
         self.calls.insert((lane, call), caller);
     }

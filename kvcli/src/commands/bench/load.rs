@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use clerk::ask::Ask;
 use clerk::core::{Answer, CallNumber, Core};
 use clerk::error::ClerkError;
 use clerk::namespace::Namespace;
-use clerk::token::Token;
+use clerk::request::Request;
+use clerk::resume_token::ResumeToken;
 use clerk::transport::{Finished, Transport, micros};
 use wire::{Condition, KeyWrite, Op, OwnedTransaction, WriteOutcome, Written};
 
@@ -52,7 +52,7 @@ struct BenchClient {
     /// Failed calls that are not replaced yet. The next ones wait for a tick, to spare a cluster in trouble.
     replacements_due: usize,
     /// Calls to settle or repeat in the next tick.
-    again: Vec<(Call, Option<Box<Token>>)>,
+    again: Vec<(Call, Option<Box<ResumeToken>>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -199,7 +199,7 @@ impl Load {
         self.next(at, core, now_us);
     }
 
-    fn again(&mut self, at: usize, call: Call, token: Option<Box<Token>>) {
+    fn again(&mut self, at: usize, call: Call, token: Option<Box<ResumeToken>>) {
         self.pending_count += 1; // it still counts as in flight, though not in the core
         self.clients[at].again.push((call, token));
     }
@@ -234,23 +234,23 @@ impl Load {
         self.submit(at, core, call, None, now_us);
     }
 
-    fn submit(&mut self, at: usize, core: &mut Core, call: Call, token: Option<Box<Token>>, now_us: u64) {
-        let ask = self.ask(&call);
+    fn submit(&mut self, at: usize, core: &mut Core, call: Call, token: Option<Box<ResumeToken>>, now_us: u64) {
+        let request = self.ask(&call);
         let number = match token {
-            Some(token) => core.resume(now_us, ask, *token, self.timeout_us),
-            None => core.submit(now_us, ask, self.timeout_us),
+            Some(token) => core.resume(now_us, request, *token, self.timeout_us),
+            None => core.submit(now_us, request, self.timeout_us),
         };
         self.clients[at].pending.push((number, call));
     }
 
-    fn ask(&self, call: &Call) -> Ask {
+    fn ask(&self, call: &Call) -> Request {
         let key = self.namespace.key(name(call.key).as_bytes());
         let value = || &self.random_bytes[call.value_at..call.value_at + self.value_len];
         match call.kind {
             Kind::Put => Op::Put { key: &key, value: value() }.into(),
             Kind::Empty => Op::Put { key: &key, value: b"" }.into(),
             Kind::Append => Op::Append { key: &key, value: value() }.into(),
-            Kind::Get => Ask::Get { key },
+            Kind::Get => Request::Get { key },
             Kind::Txn => {
                 let (next, value) = (self.namespace.key(name((call.key + 1) % self.keys).as_bytes()), value());
                 let mut transaction = OwnedTransaction::default();

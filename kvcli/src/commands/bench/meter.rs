@@ -43,7 +43,7 @@ pub(crate) struct Report {
 
 pub(super) struct Meter {
     latencies_us: Histogram<u64>,
-    began: Option<Began>,
+    began: Option<Start>,
     longest_gap_us: u64,
     last_us: u64,
     cpu: Duration,
@@ -51,7 +51,7 @@ pub(super) struct Meter {
     first_error: Option<String>,
 }
 
-struct Began {
+struct Start {
     cpu: Duration,
 }
 
@@ -64,7 +64,7 @@ impl Meter {
     /// The measurement has begun. Only the first call counts.
     pub(super) fn begin(&mut self, from_us: u64) {
         if self.began.is_none() {
-            self.began = Some(Began { cpu: cpu_used() });
+            self.began = Some(Start { cpu: cpu_used() });
             self.last_us = from_us;
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clerk::core::Core;
 use clerk::error::{ClerkError, local};
 use clerk::transport::{Finished, Transport};
-use clerk::{Follow, Namespace, Options, Range, Update, WatchOptions, new_core};
+use clerk::{Namespace, Options, Range, Update, WatchOptions, WatchState, new_core};
 
 /// The end of a bench is noticed within this time.
 const TURN: Duration = Duration::from_millis(10);
@@ -35,7 +35,7 @@ impl Watchers {
         let is_over = Arc::new(AtomicBool::new(false));
         let ends = Arc::clone(&is_over);
         let thread = thread::spawn(move || {
-            let (mut watches, mut seen) = (vec![Follow::new(watched); count as usize], 0);
+            let (mut watches, mut seen) = (vec![WatchState::new(watched); count as usize], 0);
             let now_us = transport.now_us();
             for (at, watch) in watches.iter().enumerate() {
                 transport.core_mut(at).submit(now_us, watch.ask(), u64::MAX);

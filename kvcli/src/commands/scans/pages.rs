@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clerk::{Answer, Ask, CallNumber, ClerkError, Cursor, Driver, Item, Page};
+use clerk::{Answer, CallNumber, ClerkError, Cursor, Driver, Item, Page, Request};
 use raft::Index;
 
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub(crate) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    /// Continues after a first page and its cursor, which [`Ask::Scan`] has returned.
+    /// Continues after a first page and its cursor, which [`Request::Scan`] has returned.
     pub(crate) fn new(clerk: &'a mut Driver, first: Page, next: Option<Cursor>) -> Result<Scan<'a>, ClerkError> {
         let Page { items, position, age_ms, .. } = first;
         let mut scan = Scan { clerk, position, age_ms, items, next: None };
@@ -54,7 +54,7 @@ impl<'a> Scan<'a> {
     /// The call has no deadline. Its timeout starts when the caller waits for it.
     fn prefetch(&mut self, next: Option<Cursor>) -> Result<(), ClerkError> {
         if let Some(cursor) = next {
-            self.next = Some(self.clerk.submit(Ask::ScanNext { cursor }, Duration::MAX));
+            self.next = Some(self.clerk.submit(Request::ScanNext { cursor }, Duration::MAX));
             self.clerk.step(Duration::ZERO)?;
         }
         Ok(())

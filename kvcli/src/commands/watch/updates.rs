@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clerk::{ClerkError, Driver, Follow, Update, WatchOptions};
+use clerk::{ClerkError, Driver, Update, WatchOptions, WatchState};
 use raft::Index;
 
 use super::signals::Signals;
@@ -17,7 +17,7 @@ const DENIED_PAUSE: Duration = Duration::from_millis(300);
 
 pub(super) struct Updates<'a> {
     clerk: &'a mut Driver,
-    follow: Follow,
+    follow: WatchState,
     /// The length of the prefix that is removed from all keys.
     prefix_len: usize,
     settings: &'a Settings,
@@ -34,13 +34,13 @@ impl<'a> Updates<'a> {
         settings: &'a Settings,
         signals: &'a Signals,
     ) -> Updates<'a> {
-        Updates { clerk, follow: Follow::new(options), prefix_len, settings, signals, is_lost: false, denials_left: 0 }
+        Updates { clerk, follow: WatchState::new(options), prefix_len, settings, signals, is_lost: false, denials_left: 0 }
     }
 
     /// Waits for the next update, even if no node answers.
     pub(super) fn next(&mut self) -> Result<Update, Failure> {
         loop {
-            let call = self.clerk.submit(self.follow.ask(), Follow::timeout(self.settings.timeout));
+            let call = self.clerk.submit(self.follow.ask(), WatchState::timeout(self.settings.timeout));
             let answer = loop {
                 self.signals.check()?;
                 if let Some(answer) = self.clerk.wait_for(call, Duration::MAX).transpose() {

@@ -104,8 +104,8 @@ fn a_term_that_no_cluster_reaches_is_refused_in_every_frame_and_changes_nothing(
             raft(Message::RequestVote { term: own, last_log_index: zero, last_log_term: term, transfer: false }),
             raft(Message::RequestVoteReply { term, vote_granted: false }),
             raft(append(term, EntryId { index: zero, term: own }, 0, &[]).0),
-            raft(Message::Heartbeat { term, leader_commit: zero, read_token: None }),
-            raft(Message::HeartbeatReply { term, read_token: None, disk_full: false }),
+            raft(Message::Heartbeat { term, leader_commit: zero, read_tag: None }),
+            raft(Message::HeartbeatReply { term, read_tag: None, disk_full: false }),
             raft(Message::InstallSnapshot { term: own, last_included: last }),
             PeerFrame::SnapshotFetch { last, offset: 0, damaged: true },
             PeerFrame::SnapshotChunk { last, file_len: 1, offset: 0, bytes: &[0] },
@@ -240,7 +240,7 @@ fn random_frames_during_slow_syncs_stop_no_node() {
         let mut member = if seed % 4 == 0 { Member::new() } else { Member::leader() };
         if seed % 4 > 1 {
             let term = member.node.raft().term().next();
-            let follows = Message::Heartbeat { term, leader_commit: Index(0), read_token: None };
+            let follows = Message::Heartbeat { term, leader_commit: Index(0), read_tag: None };
             member.node.peer_message(NodeId(2), follows, &[]).expect("no entries");
         }
         member.disk.hold_syncs(random.bool());

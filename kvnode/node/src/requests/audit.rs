@@ -147,7 +147,7 @@ impl Audit {
             let ((_, term), record) = first.remove_entry();
             let outcome = match applied.change {
                 _ if term != applied.entry.term => continue,
-                Change::Write(_, WriteResult::Ran(written)) => written.outcome.name(),
+                Change::Write(_, WriteResult::CommandOutput(written)) => written.outcome.name(),
                 Change::Write(_, WriteResult::Repeated(written)) => {
                     self.note(AuditRecord { operations: repeated(), position: Some(written.position), outcome: REPEATED, ..record });
                     continue;
@@ -256,11 +256,11 @@ mod tests {
             audit.applied(&Applied { entry: EntryId { index: Index(index), term: Term(term) }, change: Change::Write(call, result) });
             taken(&mut audit)
         };
-        assert_eq!(apply(5, 1, WriteResult::Ran(written)), []);
-        assert_eq!(apply(6, 2, WriteResult::Ran(written)), [("put", "done")]);
+        assert_eq!(apply(5, 1, WriteResult::CommandOutput(written)), []);
+        assert_eq!(apply(6, 2, WriteResult::CommandOutput(written)), [("put", "done")]);
         assert_eq!(apply(7, 2, WriteResult::Repeated(written)), [("retry", "repeated")]);
         assert_eq!(apply(8, 2, WriteResult::Cached), [], "it is written again");
-        assert_eq!(apply(9, 3, WriteResult::Ran(written)), [], "another leader has replaced it");
+        assert_eq!(apply(9, 3, WriteResult::CommandOutput(written)), [], "another leader has replaced it");
     }
 
     #[test]

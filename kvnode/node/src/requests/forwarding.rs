@@ -121,7 +121,7 @@ mod tests {
 
     fn follower() -> Node {
         let mut node = Member::new().node;
-        node.peer_message(LEADER, Message::Heartbeat { term: Term(1), leader_commit: Index(0), read_token: None }, &[]).unwrap();
+        node.peer_message(LEADER, Message::Heartbeat { term: Term(1), leader_commit: Index(0), read_tag: None }, &[]).unwrap();
         node.link_opened(LEADER, Purpose::Entries);
         node
     }

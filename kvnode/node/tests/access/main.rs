@@ -64,7 +64,7 @@ impl World {
         let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
-        data::init(&mut disk.clone(), &identity, &node::first_entry(&members)).expect("an empty disk takes a node");
+        data::init(&mut disk.clone(), &identity, &node::first_entry(&members)).expect("init succeeds on an empty disk");
         let (store, recovered) = Store::open(disk, &identity, Options::default()).expect("an intact disk");
         let token = AccessToken("of the admin".to_owned()).hash();
         let config = NodeConfig {

@@ -29,8 +29,8 @@ enum Verb {
 pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
     match head.path {
         "/kv" | "/kv/" | "/watch" if head.method != "GET" => Err(Response::not_allowed("GET")),
-        "/kv" | "/kv/" => list(head.query).map(Task::Ask),
-        "/watch" => watch(head, now).map(Task::Ask),
+        "/kv" | "/kv/" => list(head.query).map(Task::Request),
+        "/watch" => watch(head, now).map(Task::Request),
         path if let Some(key) = path.strip_prefix("/kv/") => of_key(head, percent_decode_str(key).collect()),
         _ => Err(Response::text("404 Not Found", "try /kv/KEY, /kv/?prefix=P or /watch?prefix=P")),
     }
@@ -58,7 +58,7 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
     let verb = match head.method {
         "GET" | "HEAD" => {
             let ([stale], known) = (parameters(head.query, ["stale"])?, head.if_none_match.unwrap_or_default().to_owned());
-            return Ok(Task::Ask(HttpRequestKind::Get { key, known, stale: is_stale(stale)? }));
+            return Ok(Task::Request(HttpRequestKind::Get { key, known, stale: is_stale(stale)? }));
         }
         "PUT" => {
             let [ttl] = parameters(head.query, ["ttl"])?;
@@ -107,7 +107,7 @@ impl Write {
         };
         let mut command = Vec::new();
         encode_write(&call, &op, &mut command);
-        Task::Ask(HttpRequestKind::Write { command, key: self.key, next_version })
+        Task::Request(HttpRequestKind::Write { command, key: self.key, next_version })
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tests::{Cluster, Ran, place, process, programs};
+use tests::{Cluster, CommandOutput, place, process, programs};
 
 /// The minimum share of the puts without a flood.
 const SHARE_MIN: f64 = 0.8;
@@ -20,7 +20,7 @@ pub(crate) fn run(rounds: u64) -> bool {
     let members: Vec<String> = cluster.nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
     let mut make = programs::command(programs::kvnode());
     make.args(["certs", "init", "--cluster", &members.join(","), "--certs-dir"]).arg(&certs);
-    Ran::run(make, b"").expect_code(0);
+    CommandOutput::run(make, b"").expect_code(0);
     cluster.run_args.clear();
     for node in &mut cluster.nodes {
         node.run_args = vec![format!("--tls={}/node-{}.pem", certs.display(), node.name)];
@@ -63,7 +63,7 @@ fn slowest_turn_s(cluster: &Cluster, number: usize) -> f64 {
     curl.current_dir(cluster.path().join("certs")).args(["--cacert", "ca.crt", "--cert", "client-admin.pem"]);
     // The flood came from the same address, which is blocked for up to a second.
     curl.args(["--retry", "3", "--retry-all-errors"]).arg(format!("https://{}/metrics", cluster.http_addr(number)));
-    let metrics = String::from_utf8(Ran::run(curl, b"").expect_code(0).stdout).expect("text");
+    let metrics = String::from_utf8(CommandOutput::run(curl, b"").expect_code(0).stdout).expect("text");
     let steps = metrics.lines().filter_map(|line| line.strip_prefix("kvnode_slow_turn_seconds{rank=\"1\"")?.split_once(' '));
     steps.map(|(_, seconds)| seconds.parse::<f64>().expect("a number")).sum()
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tests::load::{Load, Told};
+use tests::load::{Load, Outcome};
 use tests::wait::let_pass;
 use tests::{Cluster, host};
 
@@ -37,7 +37,7 @@ pub(crate) fn run(rounds: u64) -> bool {
     cluster.wait_equal();
     account.check_all(&cluster.endpoints());
     let installs: usize = (0..3).map(|number| cluster.log(number).matches("caught up").count()).sum();
-    let (done, seconds) = (account.count(Told::Done), start.elapsed().as_secs());
+    let (done, seconds) = (account.count(Outcome::Done), start.elapsed().as_secs());
     println!("SIGKILL while snapshots are taken, seed {seed}: {one} times one node, {all} times all three, {seconds} s under load");
     println!("  {done} acknowledged appends: 0 lost, 0 doubled; {installs} times a node was caught up by a snapshot");
     true

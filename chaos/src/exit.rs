@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 /// Not every code is reached by every command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ending {
+pub(crate) enum Exit {
     /// No violation was found, and the run was sufficient to find one.
     Passed = 0,
     /// A safety rule was violated.
@@ -30,40 +30,40 @@ pub(crate) enum Ending {
     ClosedPipe = 141,
 }
 
-impl From<Ending> for ExitCode {
-    fn from(ending: Ending) -> ExitCode {
-        ExitCode::from(ending as u8)
+impl From<Exit> for ExitCode {
+    fn from(exit: Exit) -> ExitCode {
+        ExitCode::from(exit as u8)
     }
 }
 
 /// The reason why a command failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    pub(crate) ending: Ending,
+    pub(crate) exit: Exit,
     error: anyhow::Error,
 }
 
-impl Ending {
+impl Exit {
     /// A failure with this exit code.
-    pub(crate) fn says(self, message: impl fmt::Display) -> Failure {
-        Failure { ending: self, error: anyhow::anyhow!("{message}") }
+    pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
+        Failure { exit: self, error: anyhow::anyhow!("{message}") }
     }
 }
 
 impl Failure {
     /// Combines failures into one with the exit code of the first; `None`: there are none.
     pub(crate) fn of_all(failures: Vec<Failure>) -> Option<Failure> {
-        let first = failures.first()?.ending;
+        let first = failures.first()?.exit;
         let words: Vec<String> = failures.iter().map(Failure::to_string).collect();
-        Some(first.says(words.join("; ")))
+        Some(first.with_message(words.join("; ")))
     }
 }
 
 /// An error while writing output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
-        let ending = if error.kind() == io::ErrorKind::BrokenPipe { Ending::ClosedPipe } else { Ending::Io };
-        Failure { ending, error: anyhow::Error::new(error).context("cannot write the output") }
+        let exit = if error.kind() == io::ErrorKind::BrokenPipe { Exit::ClosedPipe } else { Exit::Io };
+        Failure { exit, error: anyhow::Error::new(error).context("cannot write the output") }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::journal::Undo;
 
 /// How long a process may take to end or to stop after a signal.
@@ -55,8 +55,8 @@ pub(super) struct Node {
 impl Nodes {
     pub(super) fn read(path: &Path) -> Result<Nodes, Failure> {
         let shown = path.display();
-        let text = std::fs::read_to_string(path).map_err(|error| Ending::Usage.says(format!("{shown}: {error}")))?;
-        Nodes::parse(&text).map_err(|why| Ending::Usage.says(format!("{shown}: {why}")))
+        let text = std::fs::read_to_string(path).map_err(|error| Exit::Usage.with_message(format!("{shown}: {error}")))?;
+        Nodes::parse(&text).map_err(|why| Exit::Usage.with_message(format!("{shown}: {why}")))
     }
 
     fn parse(text: &str) -> Result<Nodes, String> {
@@ -83,17 +83,17 @@ impl Node {
     pub(super) fn pid(&self) -> Result<i32, Failure> {
         let name = &self.name;
         if self.pid_file.is_none() && self.unit.is_none() {
-            return Err(Ending::Usage.says(format!("{name}: it has neither pid_file nor unit, so its process is unknown")));
+            return Err(Exit::Usage.with_message(format!("{name}: it has neither pid_file nor unit, so its process is unknown")));
         }
         let pid = pid_of(self.pid_file.as_deref(), self.unit.as_deref());
-        let pid = pid.map_err(|why| Ending::Inconclusive.says(format!("{name}: {why}")))?;
+        let pid = pid.map_err(|why| Exit::Inconclusive.with_message(format!("{name}: {why}")))?;
         let line = || std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         // It has none for a moment, while its program is loaded.
         self.wait("start", || !line().is_empty() || begun(pid).is_none())?;
         let line = line();
         let program = line.split(|byte| *byte == 0).next().map(|word| String::from_utf8_lossy(word).into_owned()).unwrap_or_default();
         if program.rsplit('/').next() != Some("kvnode") {
-            return Err(Ending::Usage.says(format!("{name}: process {pid} is {program:?}, not kvnode")));
+            return Err(Exit::Usage.with_message(format!("{name}: process {pid} is {program:?}, not kvnode")));
         }
         Ok(pid)
     }
@@ -102,7 +102,7 @@ impl Node {
     pub(super) fn how_to_start(&self) -> Result<Undo, Failure> {
         if self.unit.is_none() && self.start.is_none() {
             let why = "it has neither unit nor start, so it cannot be started again";
-            return Err(Ending::Unsupported.says(format!("{}: {why}", self.name)));
+            return Err(Exit::Unsupported.with_message(format!("{}: {why}", self.name)));
         }
         let (unit, pid_file, command) = (self.unit.clone(), self.pid_file.clone(), self.start.clone());
         Ok(Undo::Start { unit, pid_file, command, since_ms: None })
@@ -122,7 +122,7 @@ impl Node {
         let deadline = Instant::now() + END_WAIT;
         while !is_so() {
             if Instant::now() > deadline {
-                return Err(Ending::Io.says(format!("{}: its process does not {what}", self.name)));
+                return Err(Exit::Io.with_message(format!("{}: its process does not {what}", self.name)));
             }
             // sleeps because there is no notification about a process that is not our child
             std::thread::sleep(Duration::from_millis(2));
@@ -197,17 +197,17 @@ mod tests {
         let with_file = || node(&format!("pid_file = {file:?}"));
         assert!(with_file().pid().unwrap_err().to_string().contains("No such file"));
         std::fs::write(&file, "4194304").unwrap(); // above the highest there can be
-        assert_eq!(with_file().pid().unwrap_err().ending, Ending::Inconclusive);
+        assert_eq!(with_file().pid().unwrap_err().exit, Exit::Inconclusive);
         std::fs::write(&file, std::process::id().to_string()).unwrap();
         let failure = with_file().pid().unwrap_err();
-        assert_eq!(failure.ending, Ending::Usage);
+        assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.to_string().contains("not kvnode"), "{failure}");
-        assert_eq!(node("").pid().unwrap_err().ending, Ending::Usage);
+        assert_eq!(node("").pid().unwrap_err().exit, Exit::Usage);
     }
 
     #[test]
     fn a_node_that_could_not_be_restarted_is_not_killed() {
-        assert_eq!(node("").how_to_start().unwrap_err().ending, Ending::Unsupported);
+        assert_eq!(node("").how_to_start().unwrap_err().exit, Exit::Unsupported);
         assert!(node("start = \"kvnode run\"").how_to_start().is_ok());
         assert!(node("unit = \"kvnode@n1\"").how_to_start().is_ok());
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use text::words::quote;
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 
 pub(super) const SOCKET: &str = "control";
 
@@ -45,21 +45,21 @@ impl Reply {
     pub(super) fn of(outcome: Result<Value, Failure>) -> Reply {
         match outcome {
             Ok(value) => Reply::Done(value),
-            Err(failure) => Reply::Failed { code: failure.ending as u8, message: failure.to_string() },
+            Err(failure) => Reply::Failed { code: failure.exit as u8, message: failure.to_string() },
         }
     }
 
     pub(super) fn outcome(self) -> Result<Value, Failure> {
         match self {
             Reply::Done(value) => Ok(value),
-            Reply::Failed { code, message } => Err(ending(code).says(message)),
+            Reply::Failed { code, message } => Err(exit(code).with_message(message)),
         }
     }
 }
 
-fn ending(code: u8) -> Ending {
-    let known = [Ending::Late, Ending::Inconclusive, Ending::Unsupported, Ending::Usage, Ending::Io];
-    known.into_iter().find(|ending| *ending as u8 == code).unwrap_or(Ending::Internal)
+fn exit(code: u8) -> Exit {
+    let known = [Exit::Late, Exit::Inconclusive, Exit::Unsupported, Exit::Usage, Exit::Io];
+    known.into_iter().find(|exit| *exit as u8 == code).unwrap_or(Exit::Internal)
 }
 
 /// A connection to a supervisor.
@@ -71,21 +71,21 @@ impl Connection {
     /// Connects to the supervisor of this directory.
     pub(super) fn to(dir: &Path) -> Result<Connection, Failure> {
         let shown = quote(dir.as_os_str().as_encoded_bytes());
-        let none = || Ending::Usage.says(format!("no cluster is up in {shown}: `chaos up --dir {shown}` starts one"));
+        let none = || Exit::Usage.with_message(format!("no cluster is up in {shown}: `chaos up --dir {shown}` starts one"));
         let directory = File::open(dir).map_err(|_| none())?;
         // The path of a socket may not be longer than 107 bytes, that of a directory may.
         let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
         let stream = UnixStream::connect(path).map_err(|error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::ConnectionRefused => none(),
-            _ => Ending::Io.says(format!("cannot talk to the cluster in {shown}: {error}")),
+            _ => Exit::Io.with_message(format!("cannot talk to the cluster in {shown}: {error}")),
         })?;
         Ok(Connection { stream: BufReader::new(stream) })
     }
 
     /// Sends a request and waits for the reply.
     pub(super) fn ask(&mut self, request: &Request) -> Result<Value, Failure> {
-        let lost = |error: std::io::Error| Ending::Io.says(format!("the supervisor does not answer: {error}"));
-        let mut line = serde_json::to_string(request).map_err(|error| Ending::Internal.says(error))?;
+        let lost = |error: std::io::Error| Exit::Io.with_message(format!("the supervisor does not answer: {error}"));
+        let mut line = serde_json::to_string(request).map_err(|error| Exit::Internal.with_message(error))?;
         line.push('\n');
         self.stream.get_mut().write_all(line.as_bytes()).map_err(lost)?;
         let mut answer = String::new();
@@ -101,7 +101,7 @@ impl Connection {
 
 /// Decodes a reply.
 pub(super) fn parse(line: &str) -> Result<Value, Failure> {
-    let reply: Reply = serde_json::from_str(line).map_err(|_| Ending::Io.says("the supervisor has ended; its log is chaos.log"))?;
+    let reply: Reply = serde_json::from_str(line).map_err(|_| Exit::Io.with_message("the supervisor has ended; its log is chaos.log"))?;
     reply.outcome()
 }
 

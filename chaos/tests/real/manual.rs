@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tests::Ran;
+use tests::CommandOutput;
 use tests::wait::{WAIT_MAX, wait_until};
 
 use crate::up::{Up, figure, lacks, target};
@@ -21,12 +21,12 @@ fn a_cluster_stays_up_between_commands_and_keeps_its_data_when_started_again() {
 
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
     assert_eq!(up.kvcli(&["get", "city"]).expect_code(0).stdout, b"Turin");
-    up.up(3, &[]).expect_code(64).expect_says(&["in use"]);
-    up.chaos(&["clean"]).expect_code(64).expect_says(&["is up"]);
+    up.up(3, &[]).expect_code(64).expect_output(&["in use"]);
+    up.chaos(&["clean"]).expect_code(64).expect_output(&["is up"]);
 
     up.chaos(&["down"]).expect_code(0);
-    up.chaos(&["status"]).expect_code(64).expect_says(&["no cluster is up"]);
-    up.up(5, &[]).expect_code(64).expect_says(&["data of 3 nodes"]);
+    up.chaos(&["status"]).expect_code(64).expect_output(&["no cluster is up"]);
+    up.up(5, &[]).expect_code(64).expect_output(&["data of 3 nodes"]);
     up.up(3, &[]).expect_code(0);
     assert_eq!(up.kvcli(&["get", "city"]).expect_code(0).stdout, b"Turin");
 }
@@ -44,11 +44,11 @@ fn commands_run_on_client_hosts_and_keep_their_exit_codes() {
     assert_eq!(["c1", "c2", "n1"].map(address), ["10.117.0.101/24", "10.117.0.102/24", "10.117.0.1/24"]);
     up.chaos(&["exec", "--", "sh", "-c", "test $KVCLI_ENDPOINTS = 10.117.0.1:7117 && exit 42"]).expect_code(42);
     up.chaos(&["exec", "--", "sh", "-c", "kill -9 $$"]).expect_code(128 + 9);
-    up.chaos(&["exec", "--as", "c3", "--", "true"]).expect_code(64).expect_says(&["no host c3", "c1, c2"]);
+    up.chaos(&["exec", "--as", "c3", "--", "true"]).expect_code(64).expect_output(&["no host c3", "c1, c2"]);
     up.chaos(&["exec", "--", "/no/such/program"]).expect_code(64);
     let mut shell = up.command(&["shell", "--as", "c2"]);
     shell.env("SHELL", "/bin/sh");
-    let ran = Ran::run(shell, b"echo $CHAOS_HOST $KVCLI_ENDPOINTS; exit 7\n").expect_code(7);
+    let ran = CommandOutput::run(shell, b"echo $CHAOS_HOST $KVCLI_ENDPOINTS; exit 7\n").expect_code(7);
     assert_eq!(ran.stdout, b"c2 10.117.0.1:7117\n");
 }
 
@@ -58,16 +58,16 @@ fn invalid_commands_are_refused_and_inject_no_fault() {
         return;
     }
     let up = Up::start(3);
-    up.chaos(&["inject", "explode", "n1"]).expect_code(64).expect_says(&["no fault explode"]);
-    up.chaos(&["inject", "kill", "n9"]).expect_code(64).expect_says(&["no host n9"]);
-    up.chaos(&["inject", "kill", "c1"]).expect_code(64).expect_says(&["runs no node"]);
-    up.chaos(&["inject", "partition", "ring"]).expect_code(64).expect_says(&["affects no link"]); // of three, each has two neighbours
-    up.chaos(&["heal", "7"]).expect_code(64).expect_says(&["no fault 7"]);
+    up.chaos(&["inject", "explode", "n1"]).expect_code(64).expect_output(&["no fault explode"]);
+    up.chaos(&["inject", "kill", "n9"]).expect_code(64).expect_output(&["no host n9"]);
+    up.chaos(&["inject", "kill", "c1"]).expect_code(64).expect_output(&["runs no node"]);
+    up.chaos(&["inject", "partition", "ring"]).expect_code(64).expect_output(&["affects no link"]); // of three, each has two neighbours
+    up.chaos(&["heal", "7"]).expect_code(64).expect_output(&["no fault 7"]);
     assert_eq!(up.status()["faults"], serde_json::json!([]));
     assert!(up.record().is_empty());
     // A node that has a fault cannot get another one.
     up.inject("kill n2");
-    up.chaos(&["inject", "pause", "n2"]).expect_code(4).expect_says(&["affected by fault"]);
+    up.chaos(&["inject", "pause", "n2"]).expect_code(4).expect_output(&["affected by fault"]);
     up.heal();
 }
 
@@ -119,7 +119,7 @@ fn a_member_keeps_running_if_its_removal_is_declined() {
     let up = Up::start(1);
     up.wait_healthy();
     let pid = up.pid("n1");
-    let ran = up.chaos(&["inject", "remove", "n1"]).expect_code(4).expect_says(&["n1 was not removed"]);
+    let ran = up.chaos(&["inject", "remove", "n1"]).expect_code(4).expect_output(&["n1 was not removed"]);
     assert_eq!(up.node("n1")["pid"], pid, "{ran}");
     up.kvcli(&["put", "city", "Paris"]).expect_code(0);
 }

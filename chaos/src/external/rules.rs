@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::LinkFault;
 use crate::fault::effect::Effect;
 use crate::host::programs;
@@ -24,12 +24,12 @@ pub(super) fn rule(chain: &str, from: IpAddr, to: IpAddr, fault: LinkFault) -> U
 /// Inserts the rule before all others.
 pub(super) fn add(step: &Undo) -> Result<(), Failure> {
     let Undo::DropRule { chain, rule, .. } = step else { return Ok(()) };
-    iptables("-I", chain, rule).map(drop).map_err(|error| Ending::Unsupported.says(format!("this host's firewall: {error}")))
+    iptables("-I", chain, rule).map(drop).map_err(|error| Exit::Unsupported.with_message(format!("this host's firewall: {error}")))
 }
 
 /// Removes the rule, if it exists; returns its effect.
 pub(super) fn remove(chain: &str, rule: &[String], comment: &str) -> Result<Effect, Failure> {
-    let cannot = |error: std::io::Error| Ending::Io.says(format!("this host's firewall: {error}"));
+    let cannot = |error: std::io::Error| Exit::Io.with_message(format!("this host's firewall: {error}"));
     let listed = programs::run("iptables-save", ["-c", "-t", "filter"], "").map_err(cannot)?;
     let Some(count) = packets(&listed, comment) else { return Ok(Effect::default()) };
     iptables("-D", chain, rule).map_err(cannot)?;

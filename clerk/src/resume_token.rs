@@ -25,7 +25,7 @@ use data_encoding::BASE32_NOPAD_NOCASE as BASE32;
 use raft::{ClusterId, Index};
 use wire::{SessionId, checksum};
 
-use crate::ask::Ask;
+use crate::request::Request;
 
 const TOKEN_LEN: usize = 64;
 const PREFIX: &str = "kv";
@@ -41,7 +41,7 @@ pub enum Purpose {
 
 /// The identity of one write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Token {
+pub struct ResumeToken {
     /// What it settles.
     pub purpose: Purpose,
     /// The cluster of the write.
@@ -58,21 +58,21 @@ pub struct Token {
     pub op_digest: u32,
 }
 
-impl Token {
+impl ResumeToken {
     /// Whether the token belongs to this call.
-    pub fn is_of(&self, ask: &Ask) -> bool {
-        Token::digest_of(ask) == Some(self.op_digest)
+    pub fn is_of(&self, request: &Request) -> bool {
+        ResumeToken::digest_of(request) == Some(self.op_digest)
     }
 
     /// A checksum of the write: see [`Driver::leave_session`](crate::Driver::leave_session). `None`: it is a read.
-    pub fn digest_of(ask: &Ask) -> Option<u32> {
-        if let Ask::Write(op) = ask { Some(op.checksum()) } else { None }
+    pub fn digest_of(request: &Request) -> Option<u32> {
+        if let Request::Write(op) = request { Some(op.checksum()) } else { None }
     }
 }
 
 /// Why a text is not a valid token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum TokenError {
+pub enum ResumeTokenError {
     /// It has wrong characters or a wrong length.
     #[error("not a resume token (it is `kv` and {} letters and digits, as printed)", text_len())]
     Malformed,
@@ -84,7 +84,7 @@ pub enum TokenError {
     Version(u8),
 }
 
-impl fmt::Display for Token {
+impl fmt::Display for ResumeToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = Vec::with_capacity(TOKEN_LEN);
         bytes.push(match self.purpose {
@@ -102,27 +102,27 @@ impl fmt::Display for Token {
     }
 }
 
-impl FromStr for Token {
-    type Err = TokenError;
+impl FromStr for ResumeToken {
+    type Err = ResumeTokenError;
 
-    fn from_str(text: &str) -> Result<Token, TokenError> {
-        let text = text.trim().strip_prefix(PREFIX).ok_or(TokenError::Malformed)?;
-        let bytes = BASE32.decode(text.as_bytes()).map_err(|_| TokenError::Malformed)?;
-        let (body, sum) = bytes.split_last_chunk::<4>().ok_or(TokenError::Malformed)?;
+    fn from_str(text: &str) -> Result<ResumeToken, ResumeTokenError> {
+        let text = text.trim().strip_prefix(PREFIX).ok_or(ResumeTokenError::Malformed)?;
+        let bytes = BASE32.decode(text.as_bytes()).map_err(|_| ResumeTokenError::Malformed)?;
+        let (body, sum) = bytes.split_last_chunk::<4>().ok_or(ResumeTokenError::Malformed)?;
         if checksum(body) != u32::from_le_bytes(*sum) {
             return Err(if [TOKEN_LEN, TOKEN_LEN - size_of::<u64>()].contains(&bytes.len()) {
-                TokenError::Checksum
+                ResumeTokenError::Checksum
             } else {
-                TokenError::Malformed
+                ResumeTokenError::Malformed
             });
         }
         let mut fields = Fields(body);
         let purpose = match fields.take::<1>()? {
             [1] => Purpose::Write,
             [2] => Purpose::Load,
-            [other] => return Err(TokenError::Version(other)),
+            [other] => return Err(ResumeTokenError::Version(other)),
         };
-        let token = Token {
+        let token = ResumeToken {
             purpose,
             cluster_id: ClusterId(u128::from_le_bytes(fields.take()?)),
             session: SessionId(u128::from_le_bytes(fields.take()?)),
@@ -136,15 +136,15 @@ impl FromStr for Token {
             op_digest: u32::from_le_bytes(fields.take()?),
             origin: fields.take().ok().map(u64::from_le_bytes),
         };
-        if fields.0.is_empty() && token.seq > 0 { Ok(token) } else { Err(TokenError::Malformed) }
+        if fields.0.is_empty() && token.seq > 0 { Ok(token) } else { Err(ResumeTokenError::Malformed) }
     }
 }
 
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], TokenError> {
-        let (field, rest) = self.0.split_first_chunk::<N>().ok_or(TokenError::Malformed)?;
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], ResumeTokenError> {
+        let (field, rest) = self.0.split_first_chunk::<N>().ok_or(ResumeTokenError::Malformed)?;
         self.0 = rest;
         Ok(*field)
     }
@@ -161,9 +161,9 @@ mod tests {
 
     use super::*;
 
-    fn example() -> Token {
+    fn example() -> ResumeToken {
         let (cluster_id, session, birth_index) = (ClusterId(7), SessionId(u128::MAX), Index((1 << 56) - 1));
-        Token { purpose: Purpose::Write, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 9 }
+        ResumeToken { purpose: Purpose::Write, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 9 }
     }
 
     proptest! {
@@ -173,7 +173,7 @@ mod tests {
             cluster: u128, session: u128, birth in 0u64..1 << 56, seq in 1u64.., op_digest: u32, origin: Option<u64>,
         ) {
             let (cluster_id, session, birth_index) = (ClusterId(cluster), SessionId(session), Index(birth));
-            let token = Token { purpose, cluster_id, origin, session, birth_index, seq, op_digest };
+            let token = ResumeToken { purpose, cluster_id, origin, session, birth_index, seq, op_digest };
             let text = token.to_string();
             prop_assert!(text.bytes().all(|letter| letter.is_ascii_alphanumeric()), "{text}");
             prop_assert_eq!(text.parse(), Ok(token));
@@ -186,30 +186,30 @@ mod tests {
             let at = PREFIX.len() + at % (text.len() - PREFIX.len());
             prop_assume!(text[at..=at] != letter);
             text.replace_range(at..=at, &letter);
-            prop_assert!(text.parse::<Token>().is_err());
+            prop_assert!(text.parse::<ResumeToken>().is_err());
         }
 
         #[test]
         fn any_text_is_parsed_or_refused_without_a_panic(text in "\\PC*") {
-            let _ = text.parse::<Token>();
-            let _ = format!("kv{text}").parse::<Token>();
+            let _ = text.parse::<ResumeToken>();
+            let _ = format!("kv{text}").parse::<ResumeToken>();
         }
     }
 
     #[test]
     fn a_missing_or_extra_letter_is_detected() {
-        let text = Token { origin: Some(1), ..example() }.to_string();
+        let text = ResumeToken { origin: Some(1), ..example() }.to_string();
         assert_eq!(text.len(), PREFIX.len() + text_len());
-        assert!(text[..text.len() - 1].parse::<Token>().is_err());
-        assert!(format!("{text}a").parse::<Token>().is_err());
-        assert!("".parse::<Token>().is_err());
-        assert!("kv".parse::<Token>().is_err());
+        assert!(text[..text.len() - 1].parse::<ResumeToken>().is_err());
+        assert!(format!("{text}a").parse::<ResumeToken>().is_err());
+        assert!("".parse::<ResumeToken>().is_err());
+        assert!("kv".parse::<ResumeToken>().is_err());
     }
 
     #[test]
     fn the_text_format_is_fixed_for_ever() {
         assert_eq!(example().to_string(), "kvaedqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaamekuwre");
-        let of_a_load = Token { purpose: Purpose::Load, ..example() };
+        let of_a_load = ResumeToken { purpose: Purpose::Load, ..example() };
         assert_eq!(of_a_load.to_string(), "kvaidqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaam2qojma");
     }
 
@@ -219,7 +219,7 @@ mod tests {
         bytes.truncate(bytes.len() - 4);
         bytes[0] = 3;
         bytes.extend_from_slice(&checksum(&bytes).to_le_bytes());
-        assert_eq!(format!("{PREFIX}{}", BASE32.encode(&bytes)).parse::<Token>(), Err(TokenError::Version(3)));
+        assert_eq!(format!("{PREFIX}{}", BASE32.encode(&bytes)).parse::<ResumeToken>(), Err(ResumeTokenError::Version(3)));
     }
 
     #[test]
@@ -237,7 +237,11 @@ mod tests {
         ];
         for (i, a) in ops.iter().enumerate() {
             for (j, b) in ops.iter().enumerate() {
-                assert_eq!(i == j, Token::digest_of(&Ask::from(*a)) == Token::digest_of(&Ask::from(*b)), "{a:?} and {b:?}");
+                assert_eq!(
+                    i == j,
+                    ResumeToken::digest_of(&Request::from(*a)) == ResumeToken::digest_of(&Request::from(*b)),
+                    "{a:?} and {b:?}"
+                );
             }
         }
     }

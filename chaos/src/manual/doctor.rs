@@ -12,7 +12,7 @@ use nix::mount::{MsFlags, mount};
 use serde::Serialize;
 
 use super::args::DoctorArgs;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::host::bridge::Bridge;
 use crate::host::processes::Processes;
 use crate::host::programs;
@@ -52,12 +52,12 @@ pub(crate) struct Finding {
     pub(crate) lost: &'static str,
 }
 
-pub(super) fn doctor(args: &DoctorArgs) -> Result<Ending, Failure> {
+pub(super) fn doctor(args: &DoctorArgs) -> Result<Exit, Failure> {
     let findings = examine(args.kvnode.as_deref());
     let mut out = io::stdout().lock();
     for finding in &findings {
         if args.json {
-            writeln!(out, "{}", serde_json::to_string(finding).map_err(|error| Ending::Internal.says(error))?)?;
+            writeln!(out, "{}", serde_json::to_string(finding).map_err(|error| Exit::Internal.with_message(error))?)?;
             continue;
         }
         let Finding { name, works, found, lost } = finding;
@@ -66,7 +66,7 @@ pub(super) fn doctor(args: &DoctorArgs) -> Result<Ending, Failure> {
     }
     let has = |name: &str| findings.iter().any(|finding| finding.name == name && finding.works);
     let can = ["namespaces", "processes", "kvnode"].into_iter().all(has) && (has("tun") || (has("bridge") && has("iptables")));
-    Ok(if can { Ending::Passed } else { Ending::Unsupported })
+    Ok(if can { Exit::Passed } else { Exit::Unsupported })
 }
 
 /// Runs all tests.
@@ -107,11 +107,11 @@ fn in_a_process(name: &str) -> (bool, String) {
 }
 
 /// Runs one test, in its own process.
-pub(super) fn probe(name: &str) -> Result<Ending, Failure> {
-    let probe = PROBES.iter().find(|probe| probe.name == name).ok_or_else(|| Ending::Usage.says(format!("no probe {name}")))?;
-    let found = (probe.try_it)().map_err(|why| Ending::Unsupported.says(why))?;
+pub(super) fn probe(name: &str) -> Result<Exit, Failure> {
+    let probe = PROBES.iter().find(|probe| probe.name == name).ok_or_else(|| Exit::Usage.with_message(format!("no probe {name}")))?;
+    let found = (probe.try_it)().map_err(|why| Exit::Unsupported.with_message(why))?;
     writeln!(io::stdout(), "{found}")?;
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
 fn enter() -> Result<Rights, String> {

@@ -21,13 +21,13 @@ pub(crate) use self::args::Command;
 use self::args::{DirArgs, HealArgs, InjectArgs, Internal, StatusArgs};
 use self::control::{Connection, Request};
 use crate::cluster::lock;
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::host::processes;
 use crate::interrupt::Interrupt;
-use crate::{here, journal};
+use crate::{external, journal};
 
-pub(crate) fn run(command: Command) -> Result<Ending, Failure> {
+pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Doctor(args) => doctor::doctor(&args),
         Command::Up(args) => up::up(&args),
@@ -44,9 +44,9 @@ pub(crate) fn run(command: Command) -> Result<Ending, Failure> {
     }
 }
 
-fn inject(args: &InjectArgs) -> Result<Ending, Failure> {
+fn inject(args: &InjectArgs) -> Result<Exit, Failure> {
     // Usage errors are reported here, whether a cluster is up or not.
-    let fault = Fault::parse(&args.words).map_err(|why| Ending::Usage.says(why))?;
+    let fault = Fault::parse(&args.words).map_err(|why| Exit::Usage.with_message(why))?;
     if let Some(nodes) = &args.nodes {
         return inject_here(args, nodes, &fault);
     }
@@ -58,26 +58,28 @@ fn inject(args: &InjectArgs) -> Result<Ending, Failure> {
     } else {
         writeln!(out, "{}", show::injected(&reply))?
     }
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
 /// Injects a fault into nodes that were not started by chaos. There is no supervisor, so with `--for` this process itself waits.
-fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Ending, Failure> {
+fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, Failure> {
     if !args.yes_on_this_host {
-        return Err(Ending::Usage.says("this stops processes and changes the firewall of this host: add --yes-on-this-host to confirm"));
+        return Err(
+            Exit::Usage.with_message("this stops processes and changes the firewall of this host: add --yes-on-this-host to confirm")
+        );
     }
     let dir = &args.dir.dir;
     let _lock = lock_for_here(dir)?;
     // Before the fault begins: after an interrupt it must be healed first.
     let interrupt = Interrupt::catch()?;
-    let begun = here::inject(dir, nodes, fault)?;
+    let begun = external::inject(dir, nodes, fault)?;
     let injected = match begun.outcome {
         Ok(injected) => injected,
         Err(failure) if begun.steps.is_empty() => return Err(failure),
         Err(failure) => {
-            let Err(second) = here::heal(dir, Some(&begun.steps)) else { return Err(failure) };
+            let Err(second) = external::heal(dir, Some(&begun.steps)) else { return Err(failure) };
             let why = format!("{failure}; undoing it failed, too, `chaos heal` tries it again: {second}");
-            return Err(failure.ending.says(why));
+            return Err(failure.exit.with_message(why));
         }
     };
     let mut line = json!({"fault": fault.to_string(), "targets": injected.targets});
@@ -91,33 +93,33 @@ fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Ending,
         // sleeps because the passing of time is what was asked for
         std::thread::sleep(Duration::from_millis(5).min(end.saturating_duration_since(Instant::now())));
     }
-    line["effect"] = json!(here::heal(dir, Some(&begun.steps))?);
+    line["effect"] = json!(external::heal(dir, Some(&begun.steps))?);
     print_here(args.json, &line)
 }
 
 fn lock_for_here(dir: &Path) -> Result<lock::Lock, Failure> {
-    let cannot = |error: std::io::Error| Ending::Io.says(format!("{}: {error}", dir.display()));
+    let cannot = |error: std::io::Error| Exit::Io.with_message(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(cannot)?;
-    let in_use = || Ending::Usage.says(format!("{} is in use: choose another --dir", dir.display()));
+    let in_use = || Exit::Usage.with_message(format!("{} is in use: choose another --dir", dir.display()));
     lock::take(dir, Duration::ZERO).map_err(cannot)?.ok_or_else(in_use)
 }
 
-fn print_here(as_json: bool, line: &serde_json::Value) -> Result<Ending, Failure> {
+fn print_here(as_json: bool, line: &serde_json::Value) -> Result<Exit, Failure> {
     let mut out = std::io::stdout().lock();
     if as_json {
         writeln!(out, "{line}")?
     } else {
         writeln!(out, "{}", show::here(line))?
     }
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
-fn heal(args: &HealArgs) -> Result<Ending, Failure> {
+fn heal(args: &HealArgs) -> Result<Exit, Failure> {
     // Without a supervisor there may still be faults to undo on this host itself.
     let is_here = journal::open_ends(&args.dir.dir).is_ok_and(|open| open.iter().any(|(_, undo)| undo.is_here()));
     if is_here && args.id.is_none() {
         let _lock = lock_for_here(&args.dir.dir)?;
-        let effect = here::heal(&args.dir.dir, None)?;
+        let effect = external::heal(&args.dir.dir, None)?;
         return print_here(args.json, &json!({"fault": "everything", "targets": [], "effect": effect}));
     }
     let reply = Connection::to(&args.dir.dir)?.ask(&Request::Heal { id: args.id })?;
@@ -129,10 +131,10 @@ fn heal(args: &HealArgs) -> Result<Ending, Failure> {
     if healed.is_empty() && !args.json {
         writeln!(out, "no fault was in force")?;
     }
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
-fn status(args: &StatusArgs) -> Result<Ending, Failure> {
+fn status(args: &StatusArgs) -> Result<Exit, Failure> {
     let reply = Connection::to(&args.dir.dir)?.ask(&Request::Status)?;
     let mut out = std::io::stdout().lock();
     if args.json {
@@ -140,12 +142,12 @@ fn status(args: &StatusArgs) -> Result<Ending, Failure> {
     } else {
         write!(out, "{}", show::status(&reply))?
     }
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
-fn down(args: &DirArgs) -> Result<Ending, Failure> {
+fn down(args: &DirArgs) -> Result<Exit, Failure> {
     let mut connection = Connection::to(&args.dir)?;
     connection.ask(&Request::Down)?;
     connection.wait_for_end();
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }

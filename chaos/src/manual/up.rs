@@ -9,14 +9,14 @@ use std::process::{Command, Stdio};
 
 use super::args::UpArgs;
 use super::{control, show};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::host::programs;
 
 /// The log of the supervisor.
 pub(super) const LOG: &str = "chaos.log";
 
-pub(super) fn up(args: &UpArgs) -> Result<Ending, Failure> {
-    let cannot = |what: &'static str| move |error: std::io::Error| Ending::Io.says(format!("cannot {what}: {error}"));
+pub(super) fn up(args: &UpArgs) -> Result<Exit, Failure> {
+    let cannot = |what: &'static str| move |error: std::io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"));
     // Before it is made.
     programs::text(&std::path::absolute(&args.dir).map_err(cannot("find the directory"))?)?;
     std::fs::create_dir_all(&args.dir).map_err(cannot("make the directory"))?;
@@ -32,7 +32,7 @@ pub(super) fn up(args: &UpArgs) -> Result<Ending, Failure> {
     }
     let status = control::parse(&line)?;
     write!(std::io::stdout().lock(), "{}", show::status(&status))?;
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
 /// Existing nodes know the members of their cluster, and would wait for missing ones for ever.
@@ -42,7 +42,7 @@ fn check_members(dir: &Path, nodes: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let shown = dir.display();
-    Err(Ending::Usage.says(format!("{shown} has the data of {there} nodes: use -n {there}, or another --dir, or remove it")))
+    Err(Exit::Usage.with_message(format!("{shown} has the data of {there} nodes: use -n {there}, or another --dir, or remove it")))
 }
 
 impl UpArgs {

@@ -11,20 +11,20 @@ use serde_json::Value;
 
 use super::args::{ExecArgs, ShellArgs};
 use super::control::{Connection, Request};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::journal::MARK;
 
-pub(super) fn exec(args: &ExecArgs) -> Result<Ending, Failure> {
+pub(super) fn exec(args: &ExecArgs) -> Result<Exit, Failure> {
     run(&args.dir.dir, &args.host, &args.command)
 }
 
-pub(super) fn shell(args: &ShellArgs) -> Result<Ending, Failure> {
+pub(super) fn shell(args: &ShellArgs) -> Result<Exit, Failure> {
     let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
     run(&args.dir.dir, &args.host, &[shell])
 }
 
 /// Runs it to its end, and ends as it does.
-fn run(dir: &Path, host: &str, command: &[OsString]) -> Result<Ending, Failure> {
+fn run(dir: &Path, host: &str, command: &[OsString]) -> Result<Exit, Failure> {
     let way = Connection::to(dir)?.ask(&Request::Host { name: host.to_owned() })?;
     let field = |name: &str| way[name].as_str().unwrap_or_default().to_owned();
     let here = std::env::current_dir().ok();
@@ -33,10 +33,10 @@ fn run(dir: &Path, host: &str, command: &[OsString]) -> Result<Ending, Failure> 
     if let Some(here) = here {
         let _ = std::env::set_current_dir(here); // where we were may have been removed; then the root will do
     }
-    let (program, arguments) = command.split_first().ok_or_else(|| Ending::Usage.says("no command"))?;
+    let (program, arguments) = command.split_first().ok_or_else(|| Exit::Usage.with_message("no command"))?;
     let mut child = Command::new(program);
     child.args(arguments).env("KVCLI_ENDPOINTS", field("endpoints")).env("CHAOS_HOST", host).env(MARK, field("mark"));
-    let status = child.status().map_err(|error| Ending::Usage.says(format!("{}: {error}", OsStr::display(program))))?;
+    let status = child.status().map_err(|error| Exit::Usage.with_message(format!("{}: {error}", OsStr::display(program))))?;
     // As a shell would say it.
     std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
 }
@@ -50,7 +50,7 @@ fn join(way: &Value) -> Result<(), Failure> {
         ("network", CloneFlags::CLONE_NEWNET),
         ("processes", CloneFlags::CLONE_NEWPID),
     ];
-    let cannot = |error: &dyn std::fmt::Display| Ending::Io.says(format!("cannot enter that host: {error}"));
+    let cannot = |error: &dyn std::fmt::Display| Exit::Io.with_message(format!("cannot enter that host: {error}"));
     let mut opened = Vec::new();
     for (kind, flag) in kinds {
         let path = way[kind].as_str().unwrap_or_default();

@@ -21,10 +21,10 @@ use serde_json::{Value, json};
 
 pub(crate) use self::nodes::is_stopped;
 use self::nodes::{Node, Nodes};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::effect::Effect;
 use crate::fault::shape::Shape;
-use crate::fault::target::{Scene, Target};
+use crate::fault::target::{Target, Topology};
 use crate::fault::{Fault, LinkFault, ProcessFault};
 use crate::journal::{
     Journal, Undo, {self},
@@ -34,7 +34,7 @@ use crate::journal::{
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// A fault that has begun.
-pub(crate) struct Begun {
+pub(crate) struct StartedFault {
     /// The numbers of its steps in the journal. They must be undone even after an error.
     pub(crate) steps: Vec<u64>,
     /// When the last step was done.
@@ -51,9 +51,9 @@ pub(crate) struct Injected {
 }
 
 /// Injects a fault.
-pub(crate) fn inject(dir: &Path, nodes_file: &Path, fault: &Fault) -> Result<Begun, Failure> {
+pub(crate) fn inject(dir: &Path, nodes_file: &Path, fault: &Fault) -> Result<StartedFault, Failure> {
     let journal = Journal::open(dir).map_err(unwritten)?;
-    let mut here = Here { nodes: Nodes::read(nodes_file)?, journal, begun: Vec::new(), over: None };
+    let mut here = ExternalCluster { nodes: Nodes::read(nodes_file)?, journal, begun: Vec::new(), over: None };
     let targets = here.inject(fault);
     let at = Instant::now();
     if let Ok(targets) = &targets {
@@ -63,7 +63,7 @@ pub(crate) fn inject(dir: &Path, nodes_file: &Path, fault: &Fault) -> Result<Beg
     if let Some(effect) = &over {
         note_end(dir, effect);
     }
-    Ok(Begun { steps: here.begun, at, outcome: targets.map(|targets| Injected { targets, over }) })
+    Ok(StartedFault { steps: here.begun, at, outcome: targets.map(|targets| Injected { targets, over }) })
 }
 
 /// Undoes these steps, or all steps on this host in the journal of this directory; returns their effect. An error, for example a unit that
@@ -124,7 +124,7 @@ pub(crate) fn undo(step: &Undo) -> Result<Effect, Failure> {
     Ok(effect)
 }
 
-struct Here {
+struct ExternalCluster {
     nodes: Nodes,
     journal: Journal,
     /// The journal numbers of the steps that have begun.
@@ -133,9 +133,10 @@ struct Here {
     over: Option<Effect>,
 }
 
-impl Here {
+impl ExternalCluster {
     fn inject(&mut self, fault: &Fault) -> Result<Vec<String>, Failure> {
-        let only_ours = || Err(Ending::Unsupported.says(format!("{fault}: chaos does that only to clusters that it started (`chaos up`)")));
+        let only_ours =
+            || Err(Exit::Unsupported.with_message(format!("{fault}: chaos does that only to clusters that it started (`chaos up`)")));
         match fault {
             Fault::Process(fault @ (ProcessFault::Pause | ProcessFault::Kill | ProcessFault::Restart), target) => {
                 let hosts = self.resolve(target)?;
@@ -171,21 +172,22 @@ impl Here {
     fn resolve(&self, target: &Target) -> Result<Vec<usize>, Failure> {
         let names: Vec<String> = self.nodes.all.iter().map(|node| node.name.clone()).collect();
         let leader = if target.needs_leader() { Some(self.leader()?) } else { None };
-        let found =
-            target.resolve(&Scene { nodes: &names, clients: &[], leader }, &mut Rng::new()).map_err(|why| Ending::Usage.says(why))?;
+        let found = target
+            .resolve(&Topology { nodes: &names, clients: &[], leader }, &mut Rng::new())
+            .map_err(|why| Exit::Usage.with_message(why))?;
         Ok(found.iter().filter_map(|name| names.iter().position(|known| known == name)).collect())
     }
 
     fn leader(&self) -> Result<usize, Failure> {
         let endpoints = self.nodes.all.iter().map(|node| node.client.as_str());
-        let cannot = |error| Ending::Io.says(format!("cannot read the status of the nodes: {error}"));
+        let cannot = |error| Exit::Io.with_message(format!("cannot read the status of the nodes: {error}"));
         let tls = self.nodes.tls.as_deref().map(|file| Tls::load(file, Some((file, file)))).transpose();
-        let tls = tls.map_err(|error| Ending::Usage.says(error.to_string()))?;
+        let tls = tls.map_err(|error| Exit::Usage.with_message(error.to_string()))?;
         let options = Options { timeout: STATUS_TIMEOUT, tls, ..Options::default() };
         let overview = Driver::new(endpoints, options).and_then(|mut clerk| clerk.overview()).map_err(cannot)?;
         let name = overview.leader.map(|id| overview.name_of(id));
         let found = name.and_then(|name| self.nodes.all.iter().position(|node| node.name == name));
-        found.ok_or_else(|| Ending::Inconclusive.says(format!("there is no leader: {}", overview.headline())))
+        found.ok_or_else(|| Exit::Inconclusive.with_message(format!("there is no leader: {}", overview.headline())))
     }
 
     fn process(&mut self, fault: ProcessFault, hosts: &[usize]) -> Result<Vec<String>, Failure> {
@@ -193,7 +195,7 @@ impl Here {
         let pids: Vec<i32> = hosts.iter().map(|at| self.nodes.all[*at].pid()).collect::<Result<_, _>>()?;
         for (at, pid) in hosts.iter().zip(pids) {
             let node: &Node = &self.nodes.all[*at];
-            let has_ended = || Ending::Inconclusive.says(format!("{} has just ended", node.name));
+            let has_ended = || Exit::Inconclusive.with_message(format!("{} has just ended", node.name));
             let (mut step, what) = match fault {
                 ProcessFault::Pause => {
                     let begun = nodes::begun(pid).ok_or_else(has_ended)?;
@@ -235,9 +237,8 @@ impl Here {
             let (from, to) = (&self.nodes.all[from], &self.nodes.all[to]);
             if from.address == to.address {
                 let (a, b, address) = (&from.name, &to.name, from.address);
-                return Err(
-                    Ending::Unsupported.says(format!("{a} and {b} have the same address, {address}: a firewall cannot distinguish them"))
-                );
+                return Err(Exit::Unsupported
+                    .with_message(format!("{a} and {b} have the same address, {address}: a firewall cannot distinguish them")));
             }
             // Packets are dropped where they arrive, or else where they leave.
             let chain = match (to.is_here(), from.is_here()) {
@@ -245,7 +246,7 @@ impl Here {
                 (_, true) => "OUTPUT",
                 _ => {
                     let (a, b) = (&from.name, &to.name);
-                    return Err(Ending::Unsupported.says(format!("neither {a} nor {b} is on this host: run chaos on one of theirs")));
+                    return Err(Exit::Unsupported.with_message(format!("neither {a} nor {b} is on this host: run chaos on one of theirs")));
                 }
             };
             steps.push(rules::rule(chain, from.address, to.address, fault));
@@ -280,8 +281,8 @@ fn start(unit: Option<&str>, command: Option<&str>) -> Result<(), Failure> {
     let status = program.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
     match status {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Ending::Io.says(format!("{shown}: {status}"))),
-        Err(error) => Err(Ending::Io.says(format!("{shown}: {error}"))),
+        Ok(status) => Err(Exit::Io.with_message(format!("{shown}: {status}"))),
+        Err(error) => Err(Exit::Io.with_message(format!("{shown}: {error}"))),
     }
 }
 
@@ -290,7 +291,7 @@ fn signal(pid: i32, signal: Signal) -> Result<bool, Failure> {
     match kill(Pid::from_raw(pid), signal) {
         Ok(()) => Ok(true),
         Err(Errno::ESRCH) => Ok(false),
-        Err(errno) => Err(Ending::Io.says(format!("cannot send {signal} to process {pid}: {errno}"))),
+        Err(errno) => Err(Exit::Io.with_message(format!("cannot send {signal} to process {pid}: {errno}"))),
     }
 }
 
@@ -310,7 +311,7 @@ fn note(dir: &Path, line: &Value) {
 }
 
 fn unwritten(error: std::io::Error) -> Failure {
-    Ending::Io.says(format!("the undo journal: {error}"))
+    Exit::Io.with_message(format!("the undo journal: {error}"))
 }
 
 #[cfg(test)]
@@ -339,7 +340,7 @@ mod tests {
             Lookalike { dir, process }
         }
 
-        fn inject(&self, words: &[&str]) -> Begun {
+        fn inject(&self, words: &[&str]) -> StartedFault {
             inject(self.dir.path(), &self.dir.path().join("nodes.toml"), &Fault::parse(words).unwrap()).unwrap()
         }
 
@@ -378,7 +379,7 @@ mod tests {
         let lost = ["lost.service", "gone.service"].map(|name| journal.begin(unit(name)).unwrap());
         // The last that was done is the first to be undone.
         let failure = heal(node.dir.path(), None).err().unwrap();
-        assert_eq!(failure.ending, Ending::Io);
+        assert_eq!(failure.exit, Exit::Io);
         assert!(failure.to_string().contains("gone.service") && failure.to_string().contains("lost.service"), "{failure}");
         assert!(!is_stopped(pid), "it goes on");
         let open: Vec<u64> = journal::open_ends(node.dir.path()).unwrap().into_iter().map(|(id, _)| id).collect();
@@ -409,6 +410,6 @@ mod tests {
         let node = Lookalike::start("turin-a");
         assert_eq!(node.inject(&["restart", "turin-a"]).outcome.ok().unwrap().targets, ["turin-a"]);
         let failure = node.inject(&["restart", "n1"]).outcome.err().unwrap();
-        assert!(failure.ending == Ending::Usage && failure.to_string().contains("no host n1: there are turin-a"), "{failure}");
+        assert!(failure.exit == Exit::Usage && failure.to_string().contains("no host n1: there are turin-a"), "{failure}");
     }
 }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::args::UpArgs;
 use super::control::{Reply, Request, SOCKET};
 use crate::cluster::{Cluster, Options};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 
 /// The interval between two checks of the nodes.
@@ -43,7 +43,7 @@ struct Process {
 impl Process {
     fn of(pid: u32) -> Result<Process, Failure> {
         let stat = format!("/proc/{pid}/stat");
-        let begun = begun(&stat).ok_or_else(|| Ending::Usage.says(format!("--with {pid}: there is no such process")))?;
+        let begun = begun(&stat).ok_or_else(|| Exit::Usage.with_message(format!("--with {pid}: there is no such process")))?;
         Ok(Process { stat, begun })
     }
 
@@ -60,7 +60,7 @@ fn begun(stat: &str) -> Option<String> {
     (rest[0] != "Z").then(|| rest.get(19).map(|field| (*field).to_owned()))?
 }
 
-pub(super) fn supervise(args: UpArgs) -> Result<Ending, Failure> {
+pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
     let _ = nix::unistd::setsid(); // a terminal that is closed must not end us
     umask(Mode::from_bits_truncate(0o077)); // the socket is its owner's
     let dir = args.dir.clone();
@@ -68,21 +68,21 @@ pub(super) fn supervise(args: UpArgs) -> Result<Ending, Failure> {
     let (mut supervisor, listener) = match started {
         Ok(started) => started,
         Err(failure) => {
-            let code = failure.ending;
+            let code = failure.exit;
             tell(&Reply::of(Err(failure)));
             return Ok(code); // it has been said
         }
     };
     let status = supervisor.status();
     if !tell(&Reply::of(status)) {
-        return Ok(Ending::Passed); // the process that asked for it has ended
+        return Ok(Exit::Passed); // the process that asked for it has ended
     }
     be_quiet();
     supervisor.serve(&listener, &dir)
 }
 
 fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
-    let cannot = |what: &'static str| move |error: io::Error| Ending::Io.says(format!("cannot {what}: {error}"));
+    let cannot = |what: &'static str| move |error: io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"));
     let with = args.with.map(Process::of).transpose()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
     let mut cluster = Cluster::start(Options {
@@ -130,7 +130,7 @@ fn be_quiet() {
 }
 
 impl Supervisor {
-    fn serve(&mut self, listener: &UnixListener, dir: &Path) -> Result<Ending, Failure> {
+    fn serve(&mut self, listener: &UnixListener, dir: &Path) -> Result<Exit, Failure> {
         loop {
             let mut descriptors = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
             let _ = poll(&mut descriptors, PollTimeout::from(TURN_MS)); // interrupted or not, the next turn is due
@@ -140,11 +140,11 @@ impl Supervisor {
             if self.with.as_ref().is_some_and(Process::has_ended) {
                 self.cluster.stop()?;
                 remove_socket(dir);
-                return Ok(Ending::Passed);
+                return Ok(Exit::Passed);
             }
             let Ok((stream, _)) = listener.accept() else { continue };
             if self.answer(stream, dir) {
-                return Ok(Ending::Passed);
+                return Ok(Exit::Passed);
             }
         }
     }
@@ -167,10 +167,10 @@ impl Supervisor {
     }
 
     fn act(&mut self, request: Request) -> Result<Value, Failure> {
-        let internal = |error: serde_json::Error| Ending::Internal.says(error);
+        let internal = |error: serde_json::Error| Exit::Internal.with_message(error);
         match request {
             Request::Inject { words, lasts_ms } => {
-                let fault = Fault::parse(&words).map_err(|why| Ending::Usage.says(why))?;
+                let fault = Fault::parse(&words).map_err(|why| Exit::Usage.with_message(why))?;
                 let injected = self.cluster.inject(&fault, lasts_ms.map(Duration::from_millis))?;
                 serde_json::to_value(injected).map_err(internal)
             }
@@ -212,7 +212,7 @@ impl Supervisor {
         let network = self.cluster.network();
         let found = network.find(name).ok_or_else(|| {
             let known: Vec<&str> = network.hosts().iter().map(|host| host.name.as_str()).collect();
-            Ending::Usage.says(format!("no host {name}: there are {}", known.join(", ")))
+            Exit::Usage.with_message(format!("no host {name}: there are {}", known.join(", ")))
         })?;
         let us = std::process::id();
         Ok(json!({

@@ -16,9 +16,9 @@ use text::words::quote;
 use super::args::CleanArgs;
 use super::control::{Connection, Request, SOCKET};
 use crate::cluster::{PID, lock};
-use crate::ending::{Ending, Failure};
+use crate::exit::{Exit, Failure};
+use crate::external;
 use crate::fault::effect::Effect;
-use crate::here;
 use crate::journal::{
     Journal, MARK, Undo, {self},
 };
@@ -28,18 +28,18 @@ const LOCK_WAIT: Duration = Duration::from_secs(10);
 /// How long killed processes may take to end: a slow disk can delay that.
 const END_WAIT: Duration = Duration::from_secs(30);
 
-pub(super) fn clean(args: &CleanArgs) -> Result<Ending, Failure> {
+pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     let dir = &args.dir.dir;
     let shown = &quote(dir.as_os_str().as_encoded_bytes());
-    let cannot = |what: &'static str| move |error: io::Error| Ending::Io.says(format!("cannot {what}: {error}"));
+    let cannot = |what: &'static str| move |error: io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"));
     if !dir.is_dir() {
-        return Err(Ending::Usage.says(format!("{shown}: no such directory")));
+        return Err(Exit::Usage.with_message(format!("{shown}: no such directory")));
     }
     // Every chaos writes its journal first: without one, no file in this directory is ours.
     if !dir.join(journal::FILE).is_file() {
-        return Err(Ending::Usage.says(format!("{shown} is not a directory of chaos: it has no {}", journal::FILE)));
+        return Err(Exit::Usage.with_message(format!("{shown} is not a directory of chaos: it has no {}", journal::FILE)));
     }
-    let is_up = || Ending::Usage.says(format!("the cluster in {shown} is up: run `chaos down --dir {shown}`, or add --force"));
+    let is_up = || Exit::Usage.with_message(format!("the cluster in {shown} is up: run `chaos down --dir {shown}`, or add --force"));
     if args.force {
         kill_supervisor(dir)?;
     } else if answers(dir) {
@@ -66,7 +66,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Ending, Failure> {
         if !failures.is_empty() && !undo.is_here() {
             continue;
         }
-        match undo.files().map_err(cannot("put files back")).and_then(|()| here::undo(undo)) {
+        match undo.files().map_err(cannot("put files back")).and_then(|()| external::undo(undo)) {
             Ok(done) => effect = effect.with(&done),
             // It can be tried again, and does not prevent the other steps.
             Err(failure) => {
@@ -87,7 +87,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Ending, Failure> {
         journal.end(*id).map_err(cannot("write the undo journal"))?;
     }
     if !effect.is_nothing() {
-        here::note_end(dir, &effect);
+        external::note_end(dir, &effect);
     }
     if let Some(failure) = Failure::of_all(failures) {
         return Err(failure);
@@ -101,7 +101,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Ending, Failure> {
         }
     }
     writeln!(out, "{shown} is clean")?;
-    Ok(Ending::Passed)
+    Ok(Exit::Passed)
 }
 
 /// Whether this is the name of a runtime file of a cluster: its socket, its process id, those of its nodes.
@@ -121,15 +121,15 @@ fn kill_supervisor(dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let pid = std::fs::read_to_string(dir.join(PID)).ok().and_then(|text| text.trim().parse::<i32>().ok());
-    let pid = pid.ok_or_else(|| Ending::Io.says("the cluster is up, but its pid file has no process id"))?;
+    let pid = pid.ok_or_else(|| Exit::Io.with_message("the cluster is up, but its pid file has no process id"))?;
     // A pid file can be stale, and its process id can belong to another program by now.
-    let cannot = |error: io::Error| Ending::Io.says(format!("cannot determine which process uses {}: {error}", dir.display()));
+    let cannot = |error: io::Error| Exit::Io.with_message(format!("cannot determine which process uses {}: {error}", dir.display()));
     if !lock::is_held_by(dir, pid).map_err(cannot)? {
-        return Err(Ending::Io.says(format!("{} is in use, but not by process {pid} of its pid file", dir.display())));
+        return Err(Exit::Io.with_message(format!("{} is in use, but not by process {pid} of its pid file", dir.display())));
     }
     match kill(Pid::from_raw(pid), Signal::SIGKILL) {
         Ok(()) | Err(Errno::ESRCH) => Ok(()),
-        Err(errno) => Err(Ending::Io.says(format!("cannot kill the supervisor: {errno}"))),
+        Err(errno) => Err(Exit::Io.with_message(format!("cannot kill the supervisor: {errno}"))),
     }
 }
 
@@ -138,12 +138,12 @@ fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
     let wanted = format!("{MARK}={mark}");
     let mut seen = std::collections::BTreeSet::new();
     loop {
-        let marked = marked(&wanted).map_err(|error| Ending::Io.says(format!("cannot read /proc: {error}")))?;
+        let marked = marked(&wanted).map_err(|error| Exit::Io.with_message(format!("cannot read /proc: {error}")))?;
         if marked.is_empty() {
             return Ok(seen.len());
         }
         if Instant::now() > deadline {
-            return Err(Ending::Io.says(format!("these processes do not end: {marked:?}")));
+            return Err(Exit::Io.with_message(format!("these processes do not end: {marked:?}")));
         }
         for pid in marked {
             seen.insert(pid);

@@ -7,7 +7,7 @@ use crate::answer::Cursor;
 
 /// A call: a write, a read, or a request to a single node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Ask {
+pub enum Request {
     /// A write of keys, leases, locks or users. Make it from an [`Op`]: `Op::Delete { key }.into()`.
     Write(OwnedOp),
     /// Lists leases by id.
@@ -94,39 +94,45 @@ pub enum Ask {
     },
 }
 
-impl From<Op<'_>> for Ask {
-    fn from(op: Op<'_>) -> Ask {
-        Ask::Write(op.into())
+impl From<Op<'_>> for Request {
+    fn from(op: Op<'_>) -> Request {
+        Request::Write(op.into())
     }
 }
 
-impl Ask {
+impl Request {
     /// Whether it changes anything. Only then can its outcome be unknown.
     pub fn is_write(&self) -> bool {
-        matches!(self, Ask::Write(_) | Ask::ChangeMembers(_) | Ask::TransferLeader { .. } | Ask::PinLevel { .. })
+        matches!(self, Request::Write(_) | Request::ChangeMembers(_) | Request::TransferLeader { .. } | Request::PinLevel { .. })
     }
 
     /// The operation of a valid `Write`.
     pub fn op(&self) -> Option<Op<'_>> {
-        if let Ask::Write(op) = self { op.borrow() } else { None }
+        if let Request::Write(op) = self { op.borrow() } else { None }
     }
 
     /// Whether it should go to the leader. Any node can answer a stale read or a watch.
     pub(crate) fn prefers_leader(&self) -> bool {
-        !matches!(self, Ask::GetStale { .. } | Ask::Watch { .. } | Ask::GetMany { stale: true, .. } | Ask::Scan(Range { stale: true, .. }))
+        !matches!(
+            self,
+            Request::GetStale { .. }
+                | Request::Watch { .. }
+                | Request::GetMany { stale: true, .. }
+                | Request::Scan(Range { stale: true, .. })
+        )
     }
 
     /// Whether only one node can answer it, so that any failure there ends it.
     pub(crate) fn is_bound(&self) -> bool {
-        matches!(self, Ask::ScanNext { .. } | Ask::Backup { cursor: Some(_) } | Ask::Status { .. })
+        matches!(self, Request::ScanNext { .. } | Request::Backup { cursor: Some(_) } | Request::Status { .. })
     }
 
     /// Checks the limits that nodes enforce, so that nothing too large is sent.
     pub(crate) fn check(&self) -> Result<(), RejectedReason> {
         match self {
-            Ask::Write(op) => op.validate(),
-            Ask::Get { key } | Ask::GetStale { key } => wire::validate_key(key),
-            Ask::GetMany { keys, .. } => wire::validate_keys(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>()),
+            Request::Write(op) => op.validate(),
+            Request::Get { key } | Request::GetStale { key } => wire::validate_key(key),
+            Request::GetMany { keys, .. } => wire::validate_keys(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>()),
             _ => Ok(()),
         }
     }

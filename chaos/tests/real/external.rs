@@ -8,20 +8,20 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Ran, host, process, programs};
+use tests::{CommandOutput, host, process, programs};
 
 use crate::up::{Up, figure, json, lacks};
 
 /// A cluster, and `chaos` on the host of its first node. It knows the nodes only from a file.
-struct Foreign {
+struct ExternalCluster {
     up: Up,
     /// Keeps the namespace of the host while its node is down.
     _held: File,
     network: String,
 }
 
-impl Foreign {
-    fn start() -> Foreign {
+impl ExternalCluster {
+    fn start() -> ExternalCluster {
         let up = Up::start(3);
         let held = File::open(format!("/proc/{}/ns/net", up.pid("n1"))).expect("a process");
         let network = format!("--net=/proc/{}/fd/{}", std::process::id(), held.as_raw_fd());
@@ -41,7 +41,7 @@ impl Foreign {
         }
         std::fs::write(up.file("nodes.toml"), text).expect("a file");
         std::fs::create_dir(up.file("here")).expect("a directory");
-        Foreign { up, _held: held, network }
+        ExternalCluster { up, _held: held, network }
     }
 
     fn command(&self, words: &[&str]) -> Command {
@@ -54,8 +54,8 @@ impl Foreign {
         command
     }
 
-    fn chaos(&self, words: &[&str]) -> Ran {
-        Ran::run(self.command(words), b"")
+    fn chaos(&self, words: &[&str]) -> CommandOutput {
+        CommandOutput::run(self.command(words), b"")
     }
 
     fn heal(&self) -> Value {
@@ -65,7 +65,7 @@ impl Foreign {
     fn rules(&self) -> String {
         let mut command = programs::command("nsenter");
         command.args([&self.network, "iptables", "-S"]);
-        String::from_utf8(Ran::run(command, b"").expect_code(0).stdout).expect("text")
+        String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text")
     }
 }
 
@@ -79,7 +79,7 @@ fn a_node_on_this_host_is_isolated_paused_and_healed() {
     if lacks(name) || host::lacks("iptables", name) {
         return;
     }
-    let foreign = Foreign::start();
+    let foreign = ExternalCluster::start();
     let before = foreign.rules();
     for (words, figure_name) in [
         ("partition n1", "packets_cut"),
@@ -107,10 +107,10 @@ fn a_node_on_this_host_is_isolated_paused_and_healed() {
     foreign.up.wait_healthy();
 }
 
-fn counted(foreign: &Foreign) -> bool {
+fn counted(foreign: &ExternalCluster) -> bool {
     let mut command = programs::command("nsenter");
     command.args([&foreign.network, "iptables-save", "-c", "-t", "filter"]);
-    let listed = String::from_utf8(Ran::run(command, b"").expect_code(0).stdout).expect("text");
+    let listed = String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text");
     listed.lines().any(|line| line.contains("chaos:") && !line.starts_with("[0:"))
 }
 
@@ -119,7 +119,7 @@ fn a_node_on_this_host_is_killed_and_started_with_its_configured_command() {
     if lacks("a_node_on_this_host_is_killed_and_started_with_its_configured_command") {
         return;
     }
-    let foreign = Foreign::start();
+    let foreign = ExternalCluster::start();
     let pid = foreign.up.pid("n1");
     foreign.chaos(&["inject", "kill", "n1"]).expect_code(0);
     wait_until("it has ended", WAIT_MAX, || foreign.up.node("n1")["process"] == "ended");
@@ -139,7 +139,7 @@ fn after_chaos_was_killed_its_journal_heals_the_faults() {
     if lacks(name) || host::lacks("iptables", name) {
         return;
     }
-    let foreign = Foreign::start();
+    let foreign = ExternalCluster::start();
     let before = foreign.rules();
     foreign.chaos(&["inject", "partition", "n1"]).expect_code(0);
     let mut command = foreign.command(&["inject", "pause", "n1", "--for", "1h"]);
@@ -164,19 +164,19 @@ fn faults_without_consent_or_on_other_hosts_are_refused() {
     if lacks(name) || host::lacks("iptables", name) {
         return;
     }
-    let foreign = Foreign::start();
+    let foreign = ExternalCluster::start();
     let before = foreign.rules();
     let nodes = foreign.up.file("nodes.toml");
     let unasked = |nodes: &Path| {
         let mut command = foreign.up.command(&["inject", "pause", "n1", "--nodes"]);
         command.arg(nodes);
-        Ran::run(command, b"")
+        CommandOutput::run(command, b"")
     };
-    unasked(&nodes).expect_code(64).expect_says(&["--yes-on-this-host"]);
-    foreign.chaos(&["inject", "one-way", "n2", "n3"]).expect_code(5).expect_says(&["neither n2 nor n3"]);
+    unasked(&nodes).expect_code(64).expect_output(&["--yes-on-this-host"]);
+    foreign.chaos(&["inject", "one-way", "n2", "n3"]).expect_code(5).expect_output(&["neither n2 nor n3"]);
     foreign.chaos(&["inject", "partition", "n2"]).expect_code(5); // n2 and n3 again, though n1 is here
-    foreign.chaos(&["inject", "delay", "5ms", "n1"]).expect_code(5).expect_says(&["only to clusters that it started"]);
-    foreign.chaos(&["inject", "pause", "n2"]).expect_code(64).expect_says(&["neither pid_file nor unit"]);
+    foreign.chaos(&["inject", "delay", "5ms", "n1"]).expect_code(5).expect_output(&["only to clusters that it started"]);
+    foreign.chaos(&["inject", "pause", "n2"]).expect_code(64).expect_output(&["neither pid_file nor unit"]);
     assert_eq!(foreign.rules(), before, "nothing was begun");
     foreign.up.wait_healthy();
 }
